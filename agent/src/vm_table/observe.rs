@@ -64,7 +64,12 @@ pub(crate) fn observe(
         receive: receive_of(record, guest).filter(|_| away.is_none()),
         send: guest.filter(|_| away.is_none()).and_then(|guest| send_of(record, guest)),
         unmade_disks: desired.map(|desired| unmade_disks(record, desired)).unwrap_or_default(),
-        settings: record.assignment.as_ref().and_then(|assignment| assignment.settings),
+        // A host that the VM has left knows its later incarnation, but not the settings of that.
+        settings: record
+            .assignment
+            .as_ref()
+            .filter(|last| last.incarnation >= incarnation)
+            .and_then(|last| last.settings),
     })
 }
 

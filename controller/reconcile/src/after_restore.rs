@@ -3,13 +3,15 @@
 //! Reports are only in the leader's memory. This has to outlast the leader and the host's connection, because a host that
 //! is down may still run such a guest.
 
-use dunlin_model::host::{Host, Stranger};
+use dunlin_model::host::{GuestAddress, Host, Stranger};
+use dunlin_model::network::Floating;
 use dunlin_model::observed::{ObservedVm, UnmanagedVm};
+use dunlin_model::vm::VmSpec;
 use dunlin_model::{Incarnation, Level};
 use dunlin_state::{Command, State};
 
 use super::observed::{Observed, Sight};
-use super::unknown_guests::{newer_than_backup, unmanaged, volumes_of};
+use super::unknown_guests::{lacks, newer_than_backup, unmanaged, volumes_of};
 use super::vm::{are_known, has_process};
 
 pub(super) fn step(state: &State, observed: &Observed, commands: &mut Vec<Command>) {
@@ -36,15 +38,28 @@ fn found_on(state: &State, observed: &Observed, host: &Host) -> Vec<Stranger> {
         // A host reports a guest at once, and describes it some seconds later, in each session anew.
         let mut described = host.status.strangers.iter().filter(|known| !known.undescribed && spec.is_none());
         let known = described.find(|known| known.vm == seen.vm);
+        let recorded = spec.filter(|_| state.level() >= Level::RECORDED_SETTINGS);
         known.cloned().unwrap_or_else(|| Stranger {
             vm: seen.vm,
             name: seen.name.clone(),
             volumes: spec.map(volumes_of).unwrap_or_default(),
             // A guest without a process writes to nothing. Its host may never describe it, and nobody could adopt it then.
             undescribed: spec.is_none() && has_process(seen),
+            project: recorded.map(|spec| spec.project.clone()),
+            addresses: recorded.map(addresses_of).unwrap_or_default(),
+            lacks: recorded.map(|spec| lacks(state, spec)).unwrap_or_default(),
         })
     };
     newer_than_backup(state, observed, host.metadata.uid).map(unknown_guest).collect()
+}
+
+fn addresses_of(spec: &VmSpec) -> Vec<GuestAddress> {
+    let mut addresses = Vec::new();
+    for (nic, network) in spec.nics.iter().filter_map(|nic| Some((nic, nic.network_name()?))) {
+        let ips = [nic.ip.or(nic.last_ip), nic.floating.and_then(Floating::address)];
+        addresses.extend(ips.into_iter().flatten().map(|ip| GuestAddress { network: network.clone(), ip }));
+    }
+    addresses
 }
 
 #[cfg(test)]

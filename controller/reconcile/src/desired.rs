@@ -196,7 +196,7 @@ fn known(
     } else if let Some(part) = in_migration(state, host, vm, seen, now) {
         part
     } else if own {
-        (vm.status.incarnation, own_role(vm, seen, host))
+        (vm.status.incarnation, own_role(state, vm, seen, host))
     } else if makes_disks || works_on_snapshots(state, vm, host) {
         (highest, Role::Hold)
     } else {
@@ -227,13 +227,7 @@ fn known(
         kept_in_pools: vm.status.kept_in_pools.clone(),
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
         disk_copies: copies.unwrap_or_default(),
-        restored_disks: vm
-            .status
-            .restored_disks
-            .iter()
-            .chain(state.disks_of_replaced_backups(vm))
-            .cloned()
-            .collect(),
+        restored_disks: existing_disks(state, vm, host, seen),
         unsure_disks: vm.status.unsure_disks.clone(),
         settings,
         labels: if has_labels { vm.metadata.labels.clone() } else { Labels::new() },
@@ -247,6 +241,14 @@ fn known(
         named: Vec::new(),
         made_disks: state.made_in_pools(vm),
     })
+}
+
+/// The disks that the host must not make anew, although its journal may not know them: after a restore of the cluster, or after the host
+/// was set back to a time before it had the VM.
+fn existing_disks(state: &State, vm: &Vm, host: HostId, seen: Option<&ObservedVm>) -> BTreeSet<Name> {
+    let has_forgotten = vm.status.volumes_on == Some(host) && !seen.is_some_and(|seen| seen.has_volumes);
+    let local = state.made_on_host(vm).filter(|_| has_forgotten);
+    vm.status.restored_disks.iter().chain(state.disks_of_replaced_backups(vm)).chain(local).cloned().collect()
 }
 
 /// False for a disk that was discarded or set aside: a later one may get its name.
@@ -311,12 +313,13 @@ fn keeps_files(vm: &Vm, seen: Option<&ObservedVm>, host: HostId) -> bool {
 }
 
 /// The role of the host that the VM is bound to.
-fn own_role(vm: &Vm, seen: Option<&ObservedVm>, host: HostId) -> Role {
+fn own_role(state: &State, vm: &Vm, seen: Option<&ObservedVm>, host: HostId) -> Role {
     let lost = match vm.status.phase {
-        VmPhase::Starting => false,
+        // A start from before a restore is long over: the VM may have been deleted since, or run elsewhere.
+        VmPhase::Starting if !state.is_unconfirmed(vm) => false,
         // The VM ran here, but the host does not know it. Before it may be started anew, the host must have closed this
         // incarnation. That it has ended is known, and does not change.
-        VmPhase::Running | VmPhase::Paused => {
+        VmPhase::Starting | VmPhase::Running | VmPhase::Paused => {
             let current = seen.filter(|seen| is_current(vm, seen));
             current.is_none_or(|seen| seen.process == Process::None)
         }

@@ -80,3 +80,12 @@ fn adopt(fleet: &mut Fleet, number: u64, power: Power, recorded: Recorded) {
         recorded: Some(Box::new(recorded)),
     });
 }
+
+#[test]
+fn a_newer_guest_is_not_deleted_with_the_vm_of_the_backup() {
+    let mut fleet = restored();
+    let delete = Command::Write { key: "delete".into(), write: Write::DeleteVm { uid: vm(1) } };
+    let stamp = Stamp { index: fleet.state.index() + 1, time: Timestamp(fleet.now) };
+    let refusal = apply(&mut fleet.state, &stamp, &delete).unwrap_err();
+    assert!(refusal.message.contains("dunlin vm adopt v1"), "{refusal}");
+}

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 
 use dunlin_model::host::Host;
 use dunlin_model::observed::{ObservedVm, Process, UnmanagedVm};
-use dunlin_model::vm::{Disk, OUTLIVED, Vm, VmPhase, VmSpec};
+use dunlin_model::vm::{Disk, Nic, OUTLIVED, Vm, VmPhase, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{HostId, Name, VmId, VolumeId};
+use dunlin_model::{HostId, Kind, Level, Name, VmId, VolumeId};
 use dunlin_state::{State, outlived_message};
 
 use super::observed::Observed;
@@ -155,12 +155,52 @@ pub fn adoption_objection(
     host: HostId,
     seen: &ObservedVm,
 ) -> Option<String> {
+    let runs_it = |other| observed.sight(state, other).vm(seen.vm).is_some_and(is_active);
+    let lacking = || {
+        let spec = unmanaged(state, observed, host).find(|guest| guest.vm == seen.vm)?.spec.as_ref()?;
+        lacks(state, spec).into_iter().next().filter(|_| state.level() >= Level::RECORDED_SETTINGS)
+    };
     match newest_host(state, observed, seen.vm)
         .filter(|newest| *newest != host)
         .and_then(|newest| state.host(newest))
     {
         Some(newest) => Some(format!("host {} has a newer state of it", newest.metadata.name)),
-        None if is_active(seen) => None,
-        None => unheard_host(state, observed),
+        None if is_active(seen) => lacking(),
+        None if observed.reporters(seen.vm).any(runs_it) => Some("it runs on another host".to_owned()),
+        None => unheard_host(state, observed).or_else(lacking),
     }
+}
+
+/// What a guest needs that the backup does not have, each with a remedy. The spec is that of its host, which names volumes by uid: their
+/// names may mean others now.
+pub(super) fn lacks(state: &State, spec: &VmSpec) -> Vec<String> {
+    let project = &spec.project;
+    if state.object_named(Kind::Project, project).is_none() {
+        return vec![format!("its project {project} is missing: create it again")];
+    }
+    let missing = |what: &str, name: &Name| {
+        format!("its {what} {name} is missing in project {project}: create it again")
+    };
+    let volume = |disk: &Disk| match state.volume(disk.volume()?.as_str().parse().ok()?) {
+        None => Some(format!(
+            "the volume of its disk {} is missing: run `dunlin pool recover` on its pool",
+            disk.name
+        )),
+        Some(volume) if volume.spec.project != *project => Some(format!(
+            "its volume {} belongs to project {}: give it to {project} with `dunlin volume transfer`",
+            volume.metadata.name, volume.spec.project
+        )),
+        Some(_) => None,
+    };
+    let groups = spec.nics.iter().flat_map(|nic| &nic.groups);
+    let groups = groups.filter(|group| state.refuse_missing_group("", project, group).is_err());
+    // Only a NIC with an assigned address is surely on a managed network.
+    let networks = spec.nics.iter().filter(|nic| nic.last_ip.is_some()).filter_map(Nic::network_name);
+    let networks =
+        networks.filter(|name| !state.network_named(name).is_some_and(|one| one.spec.is_open_to(project)));
+    let volumes = spec.disks.iter().filter_map(volume);
+    volumes
+        .chain(groups.map(|name| missing("security group", name)))
+        .chain(networks.map(|name| missing("network", name)))
+        .collect()
 }

@@ -195,8 +195,8 @@ fn nothing(state: &State, view: &HostView, vm: &Vm) -> Option<Seen> {
     // If the VM is to run after all before this is committed, the host may start it. So the host itself reports when it never will.
     let closes = state.level() >= Level::CLOSING;
     match vm.status.phase {
-        VmPhase::Starting if vm.spec.power != Power::Stopped || closes => None,
-        VmPhase::Running | VmPhase::Paused if vm.spec.power != Power::Stopped => {
+        VmPhase::Starting if !state.is_unconfirmed(vm) && (vm.spec.power != Power::Stopped || closes) => None,
+        VmPhase::Starting | VmPhase::Running | VmPhase::Paused if vm.spec.power != Power::Stopped => {
             // It ran here, so this session began without the process, and every desired set of the session said Hold.
             let message = "its process was no longer on its host".to_owned();
             (view.taken.0 > 0).then_some(Seen::Died { message })

@@ -145,13 +145,29 @@ pub(crate) fn note_unknown_guests(
     let mut host = in_session(draft, id, session)?;
     // Guests that were adopted meanwhile are known.
     let is_unknown = |one: &&Stranger| draft.state.vm(one.vm).is_none_or(|vm| draft.state.is_unconfirmed(vm));
-    host.status.strangers = found.iter().filter(is_unknown).cloned().collect();
+    let before =
+        std::mem::replace(&mut host.status.strangers, found.iter().filter(is_unknown).cloned().collect());
     host.status.unheard = false;
     draft.put(host);
     if draft.state.level() >= Level::RECORDED_SETTINGS {
+        update_outlived_vms(draft, before.iter().chain(found));
         update_waiting_vms(draft, id);
     }
     Ok(())
+}
+
+/// Stores the VMs of these guests anew, for their reasons, and those that hold their addresses and have to give them up.
+fn update_outlived_vms<'a>(draft: &mut Draft, guests: impl Iterator<Item = &'a Stranger>) {
+    let mut uids = std::collections::BTreeSet::new();
+    for guest in guests {
+        let claims = guest
+            .addresses
+            .iter()
+            .map(|one| crate::claims::Claim::Address(one.network.clone(), one.ip.into()));
+        uids.extend(claims.flat_map(|claim| draft.state.holders(&claim)).chain([guest.vm]));
+    }
+    let vms: Vec<Vm> = uids.into_iter().filter_map(|uid| draft.state.vm(uid)).cloned().collect();
+    vms.into_iter().for_each(|vm| draft.put(vm));
 }
 
 pub(crate) fn set_capabilities(

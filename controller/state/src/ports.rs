@@ -11,7 +11,7 @@ use dunlin_model::vm::{Mac, Nic, Vm};
 use dunlin_model::{ErrorCode, Invalid, Level};
 
 use crate::claims::{self, Claim};
-use crate::{Rejected, State};
+use crate::{Rejected, State, outlived};
 
 /// How many addresses of a network are assigned in order. Beyond them the search begins at a hash of the MAC address, so that it does not
 /// grow with the network.
@@ -231,7 +231,9 @@ impl<'a> Allocation<'a> {
         let fits = |ip: &Ipv4Addr| {
             spec.subnet.is_some_and(|subnet| subnet.has_host(*ip)) && spec.router() != Some(*ip)
         };
-        let kept = had.and_then(|had| had.ip).filter(fits);
+        // After a restore, a guest that uses the address wins over a VM that only had it in the backup.
+        let may_keep = |ip: &Ipv4Addr| has_guest(self.vm) || self.unadopted(network).all(|used| used != *ip);
+        let kept = had.and_then(|had| had.ip).filter(fits).filter(may_keep);
         let reserved = spec.reserved.iter().find(|one| one.mac == Some(mac)).map(|one| one.ip);
         let Some(ip) =
             nic.ip.or(kept.filter(|_| has_guest(self.vm))).or(reserved).or(kept.filter(|_| !spec.no_dhcp))
@@ -240,6 +242,12 @@ impl<'a> Allocation<'a> {
             return last.map_or_else(|| self.free_address(network, mac), |ip| Ok(Some(ip)));
         };
         settings::refuse_reserved(spec, ip, Some(mac)).map(|()| Some(ip))
+    }
+
+    /// The addresses of guests on this network that are newer than a restored backup.
+    fn unadopted(&self, network: &Network) -> impl Iterator<Item = Ipv4Addr> {
+        let all = outlived::addresses(self.state, self.vm.metadata.uid);
+        all.filter(|one| one.network == network.metadata.name).map(|one| one.ip)
     }
 
     /// Does a VM ask for it from its next start on? Then it is not handed out.
@@ -255,6 +263,7 @@ impl<'a> Allocation<'a> {
         asked.all(|other| other != Some(ip))
             && holders.all(|holder| holder == self.vm.metadata.uid)
             && network.spec.reserved.iter().all(|one| one.ip != ip)
+            && self.unadopted(network).all(|used| used != ip)
     }
 
     /// A NIC keeps its floating address when it moves to another network.
@@ -277,6 +286,7 @@ impl<'a> Allocation<'a> {
         let is_free = |address: &Ipv4Addr| {
             self.state.holders(&Claim::Floating(*address)).next().is_none()
                 && self.state.reservation(*address).is_none()
+                && outlived::addresses(self.state, self.vm.metadata.uid).all(|one| one.ip != *address)
                 && !self.is_awaited(Claim::Floating(*address))
                 && self.ports.iter().all(|port| port.floating != Some(*address))
                 && self.vm.spec.nics.iter().all(|nic| nic.floating != Some(Floating::Address(*address)))
@@ -330,6 +340,7 @@ impl<'a> Allocation<'a> {
             .flatten()
             .chain(network.spec.dns.iter().copied())
             .chain(network.spec.reserved.iter().map(|one| one.ip))
+            .chain(self.unadopted(network))
             .collect();
         let search = |from: Ipv4Addr, count: usize| {
             let mut held = self.state.addresses_from(name, from).peekable();

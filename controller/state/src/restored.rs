@@ -164,6 +164,10 @@ impl State {
             }
             // It may have left that host since.
             vm.status.lease = None;
+            // Hosts are not told when a VM is made permanent, so that may have happened since.
+            if vm.spec.transient && self.level() >= Level::RECORDED_SETTINGS {
+                vm.spec.transient = false;
+            }
             if vm.status.host.is_none() && vm.status.incarnation < fence.highest {
                 // Its old host was told this number, so a report with it says nothing new.
                 vm.status.incarnation = fence.highest;
@@ -171,7 +175,7 @@ impl State {
             if self.level() >= Level::DISK_MOVES {
                 note_disks(&mut vm, had_host);
             }
-            if self.vm(uid).is_some_and(|before| before.status != vm.status) {
+            if self.vm(uid).is_some_and(|before| *before != vm) {
                 vm.metadata.revision = self.revision;
                 self.replace(vm.into());
             }

@@ -132,6 +132,24 @@ pub struct Stranger {
     /// The host has not told its configuration yet, so it may have any volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undescribed: bool,
+    /// Its project, once the host has told its configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+    /// The addresses that it uses. No other VM gets them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<GuestAddress>,
+    /// What it needs and the cluster lacks, each with a remedy. It cannot be adopted until then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lacks: Vec<String>,
+}
+
+/// An address of a guest on a managed network, or its floating address there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GuestAddress {
+    /// The network.
+    pub network: Name,
+    /// The address.
+    pub ip: std::net::Ipv4Addr,
 }
 
 /// Phase of a host.

@@ -25,7 +25,9 @@ records!([default] HostStatus {
     conditions,
 });
 
-records!(Stranger { vm, name, volumes, undescribed });
+records!(Stranger { vm, name, volumes, undescribed, project, addresses, lacks });
+
+records!(GuestAddress { network, ip });
 
 choices!([default] HostPhase { Joining, Up, Down });
 

@@ -6,7 +6,7 @@ use dunlin_model::capabilities::{
     Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower, HostCapabilities, HostPool, HostProblem,
     Lun,
 };
-use dunlin_model::host::{Host, HostPhase, HostSpec, HostStatus, Reserved, Stranger};
+use dunlin_model::host::{GuestAddress, Host, HostPhase, HostSpec, HostStatus, Reserved, Stranger};
 use dunlin_model::numa::{Core, HostTopology, HugePages, NumaNode, PageSize};
 use dunlin_model::{HostId, Name, PoolId, VmId, VolumeId};
 use proptest::collection::{btree_map, btree_set, vec};
@@ -174,6 +174,9 @@ pub(crate) fn host() -> BoxedStrategy<Host> {
     let stranger = (uuid(), name(), btree_set(uuid(), 0..3), any::<bool>()).prop_map(
         |(vm, name, volumes, undescribed)| Stranger {
             vm: VmId(vm),
+            project: Some(name.clone()),
+            addresses: vec![GuestAddress { network: name.clone(), ip: [10, 0, 0, 2].into() }],
+            lacks: vec![name.to_string()],
             name,
             volumes: volumes.into_iter().map(VolumeId).collect(),
             undescribed,

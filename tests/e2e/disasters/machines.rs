@@ -42,6 +42,19 @@ fn copies_and_older_states_of_machines_are_turned_away() -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_host_that_was_set_back_makes_no_empty_disks() -> anyhow::Result<()> {
+    let (all, h1) = cluster(1)?;
+    copy(&all.site.path("h1"), &all.site.path("snapshot"))?;
+    local(&all, "vm create db --driver test --mem-mib 64 --disk empty=8 --start --wait")?.ok()?;
+    h1.kill()?;
+    std::fs::remove_dir_all(all.site.path("h1"))?;
+    copy(&all.site.path("snapshot"), &all.site.path("h1"))?;
+    let _h1 = agent(&all, "h1", "h1", "", &[])?;
+    await_output(&all, "vm show db -o json", &["\"phase\": \"Failed\"", "remove the disk from the VM"])
+        .map(drop)
+}
+
+#[test]
 fn a_reinstalled_host_keeps_its_settings() -> anyhow::Result<()> {
     let (all, h1) = cluster(1)?;
     local(&all, "host set h1 --rack r7 --label gpu=yes")?.ok()?;

@@ -136,6 +136,55 @@ fn a_survivor_becomes_the_cluster() -> anyhow::Result<()> {
     runbook.end()
 }
 
+/// Since the backup, a guest has got the address of a deleted VM, a new security group, and the volume of another project.
+#[test]
+fn a_newer_guest_keeps_its_address_and_waits_for_what_it_needs() -> anyhow::Result<()> {
+    let (mut all, _h1) = cluster(1)?;
+    let run = |all: &Controllers, lines: &[&str]| {
+        lines.iter().try_for_each(|line| local(all, line)?.ok().map(drop))
+    };
+    let address = |all: &Controllers, vm: &str| {
+        anyhow::Ok(json(all, &format!("vm show {vm}"))?["status"]["ports"][0]["ip"].clone())
+    };
+    let small = "--driver test --mem-mib 64";
+    let (first, later) = (
+        format!("vm create first {small} --nic network=net"),
+        format!("vm create later {small} --nic network=net"),
+    );
+    run(&all, &["project create shop", "network create net --subnet 10.78.0.0/24", &first])?;
+    run(&all, &[&format!("vm create brief {small} --transient --start --wait")])?;
+    run(&all, &["volume create data --project shop --pool local --host h1 --size 8", "backup fleet.backup"])?;
+    run(
+        &all,
+        &[
+            "vm delete first --wait",
+            "security-group create web --allow tcp/80",
+            "volume transfer data --to default",
+        ],
+    )?;
+    run(&all, &[&format!("{later} --security-group web --disk volume=data --start --wait")])?;
+    let before = address(&all, "later")?;
+
+    all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+    await_output(
+        &all,
+        "doctor",
+        &["its security group web is missing", "its volume data belongs to project shop"],
+    )?;
+    ensure!(local(&all, "vm adopt later")?.stderr.contains("dunlin volume transfer"));
+    run(
+        &all,
+        &[
+            "security-group create web --allow tcp/80",
+            "volume transfer data --to default",
+            "vm adopt later --wait",
+        ],
+    )?;
+    ensure!(before.is_string() && address(&all, "later")? == before && address(&all, "first")? != before);
+    ensure!(json(&all, "vm show brief")?["spec"]["transient"] != true);
+    Ok(())
+}
+
 /// A restored controller that has none of the hosts stops nobody, and is reported.
 #[test]
 fn a_rehearsal_stops_nothing() -> anyhow::Result<()> {

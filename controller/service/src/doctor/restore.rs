@@ -51,10 +51,14 @@ pub(super) fn restore(state: &State, found: &mut Vec<Finding>) {
             None => (&guest.name, "is missing from the restored backup"),
         };
         let what = format!("its guest on host {} {how}, and takes no orders", host.metadata.name);
-        let advice = format!(
-            "take it over as it is with `dunlin vm adopt {name}`, or all with `dunlin vm adopt --all`"
+        let what =
+            guest.project.iter().fold(what, |what, project| format!("{what}; it is of project {project}"));
+        let adopt = format!(
+            "take it over as it is with `dunlin vm adopt {}`, or all with `dunlin vm adopt --all`",
+            guest.vm
         );
-        say(found, Grade::Warning, "restore", &format!("vm {name}"), what, &advice);
+        let advice: Vec<_> = guest.lacks.iter().chain([&adopt]).map(String::as_str).collect();
+        say(found, Grade::Warning, "restore", &format!("vm {name}"), what, &advice.join("; then "));
     }
     let more = guests.count();
     if more > 0 {

@@ -24,6 +24,14 @@ impl State {
             && !vm.status.unsure_disks.contains(&disk.name)
     }
 
+    /// The made disks that are on the VM's host.
+    pub fn made_on_host<'a>(&'a self, vm: &'a Vm) -> impl Iterator<Item = &'a Name> {
+        let local = vm.spec.disks.iter().filter(|disk| disk.is_own() && disk.pool.is_none());
+        local
+            .filter(move |disk| self.level() >= Level::RECORDED_SETTINGS && self.is_made(vm, disk))
+            .map(|disk| &disk.name)
+    }
+
     /// The made disks that no journal has to know, because another host may have made them. Hosts are told of `restored_disks` anyway.
     #[must_use]
     pub fn made_in_pools(&self, vm: &Vm) -> BTreeSet<Name> {

@@ -26,7 +26,15 @@ fn restored(Fleet { state, now, .. }: Fleet) -> Fleet {
 fn told(fleet: &Fleet, host: u64, has_volume: bool) -> Command {
     let host = host_id(host);
     let session = fleet.state.host(host).map_or(1, |host| host.status.session);
-    let later = Stranger { vm: vm_id(9), name: name("later"), volumes: [VOLUME].into(), undescribed: false };
+    let later = Stranger {
+        vm: vm_id(9),
+        name: name("later"),
+        volumes: [VOLUME].into(),
+        undescribed: false,
+        project: None,
+        addresses: Vec::new(),
+        lacks: Vec::new(),
+    };
     Command::Strangers { host, session, found: if has_volume { vec![later] } else { Vec::new() } }
 }
 

@@ -52,6 +52,9 @@ pub(crate) fn adopt(
         ..Subject::new(uid, (name, name_in_project.as_ref().unwrap_or(name)))
     };
     let notes = admission::admit(draft.state, Path::Adopt, subject, &mut spec)?;
+    if recorded.is_some() && behind.as_ref().is_some_and(|vm| vm.spec.next.is_some()) {
+        draft.warn(format!("VM {name}: the changes that were pending in the backup are dropped"));
+    }
     draft.answer(Kind::Vm, uid.0);
     let kept = behind.as_ref().map(|vm| kept_status(draft.state.level(), vm, &spec)).unwrap_or_default();
     let mut metadata = match behind {

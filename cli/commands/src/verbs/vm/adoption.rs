@@ -30,7 +30,7 @@ pub struct VmAdoptArgs {
     /// New name for the VM [default: its current name]
     #[arg(long = "as", default_value = "", hide_default_value = true)]
     pub rename: String,
-    /// Project that the VM will belong to [default: default]
+    /// Project that the VM will belong to [default: its own after a restore, else default]
     #[arg(long, default_value = "", hide_default_value = true)]
     pub project: String,
     #[command(flatten)]
