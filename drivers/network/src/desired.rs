@@ -78,6 +78,9 @@ pub(crate) struct Desired {
     pub(crate) mounted: BTreeSet<ClosedServer>,
     /// By the name of the tap or veth interface.
     pub(crate) attachments: BTreeMap<String, Attachment>,
+    /// The ports that the table no longer has, as they were, by the same name.
+    #[serde(default)]
+    forgotten: BTreeMap<String, Port>,
     /// The networks that are being checked, by the nonce of the check.
     #[serde(skip)]
     pub(crate) probes: BTreeMap<u64, NetworkOrder>,
@@ -96,7 +99,8 @@ pub(crate) struct Desired {
 }
 
 impl Desired {
-    /// A guest that the cluster has forgotten, as after a restore, keeps its port. It loses only what another VM has got since.
+    /// A guest that the cluster has forgotten, as after a restore, keeps its port and the rules of its groups. It loses only what another VM
+    /// has, and only for so long.
     pub(crate) fn update(&mut self, update: NetworkUpdate) {
         self.digest = update.digest;
         let is_of_bmcs = |change: &NetworkChange| {
@@ -108,23 +112,29 @@ impl Desired {
         if let Some(unstored) = &mut self.unstored {
             unstored.extend_from_slice(&update.changes);
         }
+        let in_use = self.attachments.values().flat_map(|attachment| &attachment.port.groups);
+        let groups: Vec<_> = in_use
+            .filter(|_| update.complete)
+            .filter_map(|name| Some((name.clone(), self.table.groups.get(name)?.clone())))
+            .collect();
         self.table.update(update);
+        for (name, group) in groups {
+            self.table.groups.entry(name).or_insert(group);
+        }
         if has_bmcs {
             self.update_bmc_addresses();
         }
-        for attachment in self.attachments.values_mut() {
-            let had = &mut attachment.port;
-            if let Some(current) =
-                find(&self.table, attachment.vm, |port| (&port.network, port.mac) == (&had.network, had.mac))
-            {
+        let mut forgotten = std::mem::take(&mut self.forgotten);
+        for (interface, attachment) in &mut self.attachments {
+            let is_its =
+                |port: &Port| (&port.network, port.mac) == (&attachment.port.network, attachment.port.mac);
+            if let Some(current) = find(&self.table, attachment.vm, is_its) {
                 *attachment = current;
                 continue;
             }
-            (had.publish, had.floating) = Default::default();
-            for other in self.table.ports().filter(|other| other.network == had.network) {
-                had.ip.take_if(|ip| other.ip == Some(*ip));
-                had.ip6.take_if(|ip| other.ip6 == Some(*ip));
-            }
+            let had = forgotten.remove(interface).filter(is_its).unwrap_or_else(|| attachment.port.clone());
+            attachment.port = without_taken(had.clone(), &self.table);
+            self.forgotten.insert(interface.clone(), had);
         }
     }
 
@@ -144,6 +154,20 @@ impl Desired {
     }
 }
 
+fn without_taken(mut port: Port, table: &NetworkTable) -> Port {
+    for other in table.ports() {
+        port.floating.take_if(|address| other.floating == Some(*address));
+        port.publish.retain(|own| {
+            other.publish.iter().all(|one| (one.transport, one.host) != (own.transport, own.host))
+        });
+        if other.network == port.network {
+            port.ip.take_if(|ip| other.ip == Some(*ip));
+            port.ip6.take_if(|ip| other.ip6 == Some(*ip));
+        }
+    }
+    port
+}
+
 /// The first port of a VM that matches.
 pub(crate) fn find(table: &NetworkTable, vm: VmId, matches: impl Fn(&Port) -> bool) -> Option<Attachment> {
     let entry = table.vms.get(&vm)?;
@@ -152,4 +176,30 @@ pub(crate) fn find(table: &NetworkTable, vm: VmId, matches: impl Fn(&Port) -> bo
     let name = entry.name_in_project.as_ref().unwrap_or(&entry.name).clone();
     let project = entry.project.clone().filter(|_| entry.has_project_domain);
     Some(Attachment { vm, name, project, port, network })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_forgotten_guest_keeps_its_rules_and_gets_its_address_back() {
+        let port = |mac: &str| json!({"network": "net", "mac": mac, "ip": "10.0.0.4", "groups": ["web"]});
+        let [own, other] = [1, 2].map(|number| VmId(uuid::Uuid::from_u128(number)));
+        let mut desired = Desired::default();
+        desired.table.groups.insert("web".parse().unwrap(), from_value(json!({})).unwrap());
+        let attachment = json!({"vm": own, "name": "own", "port": port("52:54:00:00:00:01"), "network": {"vni": 1, "spec": {}}});
+        desired.attachments.insert("tap".to_owned(), from_value(attachment).unwrap());
+        let mut address_after = |complete, value| {
+            let changes = vec![NetworkChange::Vm { uid: other, value }];
+            desired.update(NetworkUpdate { complete, changes, digest: 0 });
+            assert_eq!(desired.table.groups.len(), 1);
+            desired.attachments["tap"].port.ip
+        };
+        let holder = from_value(json!({"name": "other", "ports": [port("52:54:00:00:00:02")]})).unwrap();
+        assert_eq!(address_after(true, Some(holder)), None);
+        assert_eq!(address_after(false, None), Some(Ipv4Addr::new(10, 0, 0, 4)));
+    }
 }
