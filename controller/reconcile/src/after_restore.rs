@@ -10,9 +10,9 @@ use dunlin_model::vm::VmSpec;
 use dunlin_model::{Incarnation, Level};
 use dunlin_state::{Command, State};
 
-use super::observed::{Observed, Sight};
+use super::observed::{Observed, Sight, has_process};
 use super::unknown_guests::{lacks, newer_than_backup, unmanaged, volumes_of};
-use super::vm::{are_known, has_process};
+use super::vm::are_known;
 
 pub(super) fn step(state: &State, observed: &Observed, commands: &mut Vec<Command>) {
     if state.restored_at() == Incarnation::default() || state.level() < Level::STRANGERS {

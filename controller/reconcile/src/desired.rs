@@ -23,9 +23,9 @@ use dunlin_state::State;
 use dunlin_state::migration::handed_over;
 
 use super::migration::{ARRIVE_MAX_MS, receiving, since};
-use super::observed::{HostView, Observed, Sight};
+use super::observed::{HostView, Observed, Sight, has_process};
 use super::unknown_guests::is_newer_than_backup;
-use super::vm::{has_process, is_current};
+use super::vm::is_current;
 use super::{backup, catalog, disk_move, pool_records, reboot, snapshot, volume_names};
 
 /// The whole desired set of a host. None while the host cannot be seen: it is told nothing before it has reported everything.

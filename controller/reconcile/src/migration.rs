@@ -11,9 +11,8 @@ use dunlin_model::{HostId, Level, MigrationId, Timestamp};
 use dunlin_state::migration::handed_over;
 use dunlin_state::{Command, MigrationEvent, State};
 
-use super::observed::{Observed, Sight};
+use super::observed::{Observed, Sight, has_process};
 use super::task::HOST_DOWN_MAX_MS;
-use super::vm::has_process;
 
 /// How long a destination may take until it listens, ms. It makes disks and starts a process. One that may have to fetch
 /// an image, which can be a whole DVD, has as long as the copy has.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use dunlin_model::ha::lease::LeaseReport;
 use dunlin_model::host::HostPhase;
-use dunlin_model::observed::{ActReport, ObservedVm, Report, SendState, UnmanagedVm};
+use dunlin_model::observed::{ActReport, ObservedVm, Process, Report, SendState, UnmanagedVm};
 use dunlin_model::{ControllerId, HostId, Revision, TaskId, Timestamp, VmId};
 use dunlin_state::State;
 use imbl::ordmap::DiffItem;
@@ -320,6 +320,11 @@ fn counts_as(a: &ObservedVm, b: &ObservedVm) -> bool {
         && discriminant(&a.process) == discriminant(&b.process)
         && a.receive == b.receive
         && a.name == b.name
+}
+
+/// Is there a process of a VM at all?
+pub(super) const fn has_process(seen: &ObservedVm) -> bool {
+    !matches!(seen.process, Process::None | Process::Ended { .. })
 }
 
 impl HostView {

@@ -26,12 +26,12 @@ fn relabel(fleet: &mut Fleet, number: u64) {
     fleet.write(Write::UpdateVm { uid: vm(number), revision, labels: labels(), spec });
 }
 
-/// A cluster that was restored after v1 got a label and v2 was paused. v0 has changed only since the restore.
+/// A cluster that was restored after v1 got a label and v2 was told to stop. v0 has changed only since the restore.
 fn restored() -> Fleet {
     let mut fleet = Fleet::new(BalanceMode::Off);
     let backup = fleet.state.clone();
     relabel(&mut fleet, 1);
-    fleet.write(Write::SetPower { uid: vm(2), power: Power::Paused });
+    fleet.write(Write::SetPower { uid: vm(2), power: Power::Stopped });
     let report =
         |number| ObservedVm { settings: assignment(&fleet, number).unwrap().settings, ..runs(number, 1) };
     let reports = (0..3).map(report).collect();

@@ -12,8 +12,7 @@ use dunlin_model::volume::Volume;
 use dunlin_model::{HostId, Kind, Level, Name, VmId, VolumeId};
 use dunlin_state::{State, outlived_message};
 
-use super::observed::Observed;
-use super::vm::has_process;
+use super::observed::{Observed, has_process};
 
 /// Was this guest started or changed after the backup from which the cluster was restored? Not if the host only remembers its incarnation.
 pub fn is_newer_than_backup(state: &State, seen: &ObservedVm) -> bool {

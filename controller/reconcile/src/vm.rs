@@ -10,7 +10,7 @@ use dunlin_model::{HostId, Level, Name, VmId};
 use dunlin_state::command::FirmwareCopied;
 use dunlin_state::{Command, Seen, State};
 
-use super::observed::{HostView, Observed, Sight};
+use super::observed::{HostView, Observed, Sight, has_process};
 use super::unknown_guests::is_newer_than_backup;
 use super::volume_names;
 
@@ -67,11 +67,6 @@ fn firmware_copied(state: &State, observed: &Observed, vm: &Vm) -> Option<Comman
 /// taken the new number.
 pub(super) fn is_current(vm: &Vm, seen: &ObservedVm) -> bool {
     seen.incarnation == vm.status.incarnation || Some(seen.incarnation) == vm.status.continues
-}
-
-/// Is there a process of a VM at all?
-pub(super) const fn has_process(seen: &ObservedVm) -> bool {
-    !matches!(seen.process, Process::None | Process::Ended { .. })
 }
 
 fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command>) {

@@ -149,7 +149,7 @@ pub struct GuestAddress {
     /// The network.
     pub network: Name,
     /// The address.
-    pub ip: std::net::Ipv4Addr,
+    pub ip: core::net::Ipv4Addr,
 }
 
 /// Phase of a host.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dunlin_model::desired::{
     ActOrder, Assignment, BackupPlace, CatalogMark, DesiredSet, DiskMoveOrder, PoolOrder, Role, SendStep,
-    VolumeOrder,
+    SettingsVersion, VolumeOrder,
 };
 use dunlin_model::image::{ClonedFrom, IMAGE_BYTES_MAX, ImageFormat, ImageSpec};
 use dunlin_model::iscsi::IscsiTarget;
@@ -188,8 +188,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 repeated_changes: u32::from(drop_saved),
                 earlier_boot_disk,
                 kept_in_pools: Default::default(),
-                settings: firmware
-                    .map(|restored_at| dunlin_model::desired::SettingsVersion { restored_at, digest: 7 }),
+                settings: firmware.map(|restored_at| SettingsVersion { restored_at, digest: 7 }),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

@@ -131,7 +131,8 @@ fn a_host_that_was_not_heard_since_is_not_removed() {
     let state = saved.restored(None, now);
     let mut fleet = Fleet { index: state.index(), now: now.0, state };
     fleet.ok(&Command::CloseSession { host: host_id(0), session: 1, message: String::new() });
-    fleet.write_ok(Write::DeleteVm { uid: vm_id(1) });
+    let refused = fleet.write_refused(Write::DeleteVm { uid: vm_id(1) }).message;
+    assert!(refused.contains("it may run on host h0"), "{refused}");
     let remove = || Write::RemoveHost { uid: host_id(0), force: false };
     let refused = fleet.write_refused(remove()).message;
     assert!(refused.contains("has not connected since"), "{refused}");
