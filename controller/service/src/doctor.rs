@@ -75,6 +75,7 @@ pub struct Finding {
     pub found: String,
     pub advice: String,
     /// By this a warning is acknowledged, after which it counts as fine. It stays the same while only numbers change. Empty for other findings.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub id: String,
 }
 

@@ -95,7 +95,7 @@ function Controllers(): ReactNode {
 }
 
 /** An acknowledged warning is a fine finding that has kept its id. */
-function Acknowledge({ id, grade }: Schema["Finding"]): ReactNode {
+function Acknowledge({ id = "", grade }: Schema["Finding"]): ReactNode {
   const undo = grade === "fine";
   const send = async (): Promise<string> =>
     capitalized((await result(api.POST("/v1/doctor/acknowledge", { body: { id, undo } }))).steps.join("; "));
