@@ -136,12 +136,20 @@ async fn announce_once(node: &Node, predecessors: &Predecessors) {
     let announcement = Announcement { mark, hosts, endpoint: node.config.api_endpoint.clone() };
     let members = node.replica.metrics().members;
     let is_member = |former: &&Controller| members.values().any(|member| member.api == former.endpoint);
-    let calls = predecessors.controllers.iter().filter(|former| !is_member(former)).map(|former| tell(node, former, &announcement));
+    let calls = predecessors
+        .controllers
+        .iter()
+        .filter(|former| !is_member(former))
+        .map(|former| tell(node, former, &announcement));
     join_all(calls.collect::<Vec<_>>()).await;
 }
 
 async fn tell(node: &Node, Controller { id, endpoint }: &Controller, announcement: &Announcement) {
     if node.others.announce_restore(endpoint, announcement).await {
-        node.keys.refusals.note(Some(Identity::Controller(*id)), endpoint.clone(), RefusalCause::BeforeRestore);
+        node.keys.refusals.note(
+            Some(Identity::Controller(*id)),
+            endpoint.clone(),
+            RefusalCause::BeforeRestore,
+        );
     }
 }
