@@ -51,6 +51,27 @@ impl Change {
         self != first && !matches!((first, self), (Self::UnplugDisk(_), Self::PlugDisk(_)))
     }
 
+    /// Do both specs ask the same of the device that this change is about?
+    pub(crate) fn is_same_in(&self, one: &VmSpec, other: &VmSpec) -> bool {
+        let specs = [one, other];
+        match self {
+            Self::PlugDisk(name) | Self::UnplugDisk(name) | Self::GrowDisk(name) | Self::LimitDisk(name) => {
+                let [one, other] = specs.map(|spec| spec.disks.iter().find(|disk| disk.name == *name));
+                one == other
+            }
+            Self::SwapMedium(name) => {
+                let [one, other] = specs.map(|spec| spec.cdroms.iter().find(|drive| drive.name == *name));
+                one == other
+            }
+            Self::PlugNic(index) | Self::UnplugNic(index) | Self::LimitNic(index) | Self::SetLink(index) => {
+                one.nics.get(*index) == other.nics.get(*index)
+            }
+            Self::CpuTune => one.cpu_tune == other.cpu_tune,
+            Self::Cpus => one.cpus == other.cpus,
+            Self::Memory => one.mem_mib == other.mem_mib,
+        }
+    }
+
     /// The field of the spec that the change is about, as [`Built::pending`] names it.
     pub(crate) fn field(&self) -> String {
         match self {

@@ -36,6 +36,7 @@ mod passthrough;
 mod pinning;
 mod presence;
 mod question;
+mod restored_spec;
 mod sample;
 mod serial_log;
 mod session;

@@ -22,13 +22,14 @@ use dunlin_model::image::ImageSpec;
 use dunlin_model::observed::{ObservedVm, SendProgress};
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Power};
-use dunlin_model::{Incarnation, Name, Revision, Shared, VmId};
+use dunlin_model::{Incarnation, Level, Name, Revision, Shared, VmId};
 use thiserror::Error;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 pub(crate) use self::report::{Changes, Sent};
 use crate::journal::{Damaged, Record};
+use crate::restored_spec::is_restore_between;
 
 /// Why a desired set is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -45,6 +46,8 @@ pub(crate) struct Look {
     pub(crate) driver: Option<DriverName>,
     pub(crate) guest: Option<Guest>,
     pub(crate) desired: Option<Arc<Assignment>>,
+    /// The spec in `desired` is that of a restored backup, and the record has another.
+    pub(crate) is_from_backup: bool,
     pub(crate) orders: Vec<ActOrder>,
     pub(crate) record: Arc<Record>,
     /// The record is not on disk yet.
@@ -69,6 +72,7 @@ struct Slot {
     /// Counts the reports on the guest, so that an older list does not undo a newer notice.
     news: u64,
     desired: Option<Arc<Assignment>>,
+    is_from_backup: bool,
     orders: Vec<ActOrder>,
     record: Arc<Record>,
     /// Why the record in the journal cannot be read. Nothing is done to such a VM: only that record could say whether it may run here.
@@ -127,6 +131,7 @@ impl Slot {
             firmware: firmware::Copies::default(),
             news: 0,
             desired: None,
+            is_from_backup: false,
             orders: Vec::new(),
             record: Arc::new(record),
             unread: None,
@@ -168,6 +173,12 @@ impl Slot {
         };
         let file = |name: &Name| self.record.volumes.get(name).cloned().or_else(|| elsewhere(name));
         self.guest.iter().flat_map(|guest| guest.disk_bytes.keys()).filter_map(file).collect()
+    }
+
+    /// Does the leader want another spec than the one in the record?
+    fn has_new_spec(&self) -> bool {
+        let both = self.desired.as_ref().zip(self.record.assignment.as_ref());
+        both.is_some_and(|(desired, recorded)| desired.spec != recorded.spec)
     }
 
     fn observed(&self, away: Option<&str>) -> Option<ObservedVm> {
@@ -250,7 +261,7 @@ impl VmTable {
             return Err(RefusedSet::Stale { came: set.generation, known: inner.generation });
         }
         let first = !std::mem::replace(&mut inner.has_desired_set, true);
-        inner.generation = set.generation;
+        let previous = std::mem::replace(&mut inner.generation, set.generation);
         inner.taken_in = true;
         if *inner.images != set.images {
             inner.images = Arc::new(set.images);
@@ -270,6 +281,10 @@ impl VmTable {
                 dirty.insert(*vm);
                 to_wake.push(*vm);
             }
+            let previous = if first { slot.record.generation } else { previous };
+            slot.is_from_backup |=
+                set.level < Level::RECORDED_SETTINGS && is_restore_between(previous, set.generation);
+            slot.is_from_backup &= slot.has_new_spec();
         }
         drop(inner);
         self.changed.notify_one();
@@ -323,6 +338,7 @@ impl VmTable {
             driver: slot.driver,
             guest: slot.guest.clone(),
             desired: slot.desired.clone(),
+            is_from_backup: slot.is_from_backup,
             orders: slot.orders.clone(),
             record: Arc::clone(&slot.record),
             is_unsaved: slot.unsaved.is_some(),
@@ -400,6 +416,7 @@ impl VmTable {
             slot.unsaved = is_unsaved.then(|| slot.unsaved.unwrap_or(slot.record.incarnation));
             slot.driver = record.assignment.as_ref().map(|a| a.spec.driver).or(slot.driver);
             slot.record = Arc::new(record);
+            slot.is_from_backup &= slot.has_new_spec();
             inner.dirty.insert(vm);
         }
         drop(inner);

@@ -27,9 +27,9 @@ use super::worker::Next;
 use crate::device_change::asks_the_same;
 use crate::host::Host;
 use crate::journal::{ActRecord, Ended, JournalError, Record, Sending, Started, TOMBSTONES_MAX};
-use crate::metrics;
 use crate::network::NetworkError;
 use crate::vm_table::Look;
+use crate::{metrics, restored_spec};
 
 /// Tries to list a driver's guests while they keep changing. After that the notices alone are used.
 const REFRESHES_MAX: u32 = 3;
@@ -122,6 +122,8 @@ impl Host {
     }
 
     async fn accept(&self, vm: VmId, desired: &Arc<Assignment>) -> Result<(), Trouble> {
+        let look = self.vms.look(vm);
+        let is_from_backup = look.as_ref().is_some_and(|look| look.is_from_backup);
         let take_in = |record: &mut Record| {
             record.incarnation = record.incarnation.max(desired.incarnation);
             record.name = desired.name.clone();
@@ -134,14 +136,15 @@ impl Host {
                 // An older agent has started the process, by the spec of then.
                 record.built = Some(Built::of(&before.spec));
             }
+            let held = restored_spec::held_changes(record, &desired.spec, is_from_backup);
             if record.assignment.as_ref().is_none_or(|before| !asks_the_same(before, desired)) {
                 // A change that failed for the old spec may work for the new one, or by now.
                 record.stuck.clear();
                 record.waiting.clear();
             }
+            record.stuck.extend(held);
             record.assignment = Some((**desired).clone());
         };
-        let look = self.vms.look(vm);
         if let Some(look) = look.as_ref().filter(|look| only_switches(&look.record, desired)) {
             let mut record = (*look.record).clone();
             take_in(&mut record);
@@ -282,6 +285,9 @@ impl Host {
             return Ok(());
         };
         let sending = |begun, failed| Some(Sending { migration, begun, failed });
+        if let Some(why) = restored_spec::migration_objection(&look.record) {
+            return self.amend(vm, |record| record.sending = sending(false, Some(why))).await;
+        }
         self.amend(vm, |record| record.sending = sending(false, None)).await?;
         let terms = self.terms(migration, limits, *tls).await?;
         self.send_flows(migration, vm);

@@ -80,6 +80,7 @@ pub(crate) fn look(assignment: Assignment, guest: Guest) -> Look {
         record: Arc::new(record),
         is_unsaved: false,
         away: None,
+        is_from_backup: false,
         has_desired_set: true,
         has_leader: true,
     }

@@ -1,11 +1,14 @@
 //! The controllers are lost: all of them, or all but one.
 
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use dunlin_tests::eventually;
 
 use super::{Runbook, agent, await_output, cluster, command, json, local, restart};
 use crate::operations::{Controllers, wait_host};
+use crate::site::LIMIT;
 
 /// Has the cluster back itself up, and saves the key and the first backup as an admin would.
 fn schedule_backups(all: &Controllers) -> anyhow::Result<()> {
@@ -44,7 +47,7 @@ fn needs_all_rights(all: &Controllers) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn backups(all: &Controllers) -> anyhow::Result<Vec<std::path::PathBuf>> {
+fn backups(all: &Controllers) -> anyhow::Result<Vec<PathBuf>> {
     let uid = json(all, "cluster show")?["metadata"]["uid"].as_str().context("no uid")?.to_owned();
     let folder = all.site.path("vault/cluster-backups").join(uid);
     Ok(std::fs::read_dir(folder)?.flatten().map(|file| file.path()).collect())
@@ -54,7 +57,7 @@ fn backups(all: &Controllers) -> anyhow::Result<Vec<std::path::PathBuf>> {
 fn rotate_authority(all: &Controllers) -> anyhow::Result<()> {
     let first = backups(all)?;
     all.ok(&["ca", "rotate"])?;
-    dunlin_tests::eventually("the old authority and backup are gone", crate::site::LIMIT, || {
+    eventually("the old authority and backup are gone", LIMIT, || {
         let shown = all.ok(&["event", "list"]).map_err(|e| e.to_string())?;
         let files = backups(all).map_err(|e| e.to_string())?;
         let is_done = shown.contains("AuthorityDropped") && files.len() == 1 && files != first;
@@ -185,6 +188,46 @@ fn a_newer_guest_keeps_its_address_and_waits_for_what_it_needs() -> anyhow::Resu
     Ok(())
 }
 
+/// Below level 6 the leader sends the spec of the backup. `restorer` is the program that restores it, if not this release.
+fn keeps_newer_devices(restorer: Option<PathBuf>) -> anyhow::Result<()> {
+    let mut all = Controllers::found_with(1, &["--level", "5"])?;
+    let _h1 = agent(&all, "h1", "h1", &all.ok(&["token", "create"])?, &[])?;
+    wait_host(&all, "Up")?;
+    let run = |all: &Controllers, line: &str| local(all, line)?.ok();
+    let disks = |all: &Controllers| {
+        let vm = json(all, "vm show web")?;
+        let disks = vm.pointer("/status/built/disks").unwrap_or(&vm["spec"]["disks"]);
+        anyhow::Ok(disks.as_array().map_or(0, Vec::len))
+    };
+    run(&all, "vm create web --driver test --mem-mib 64 --start --wait")?;
+    run(&all, "backup fleet.backup")?;
+    run(&all, "vm set web --add-disk empty=8 --add-disk empty=9 --wait")?;
+    all.site.program = restorer;
+    all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+    await_output(&all, "vm show web", &["disks[vda]: differs from the restored backup"])?;
+    assert_eq!(disks(&all)?, 2);
+
+    let _h2 = agent(&all, "h2", "h2", &all.ok(&["token", "create"])?, &[])?;
+    await_output(&all, "host show h2", &["Up"])?;
+    let refused = local(&all, "vm migrate web --wait")?;
+    ensure!(refused.status != 0, "{refused:?}");
+
+    run(&all, "vm set web --add-disk empty=8")?;
+    eventually("the first disk is in the spec again", LIMIT, || {
+        let shown = run(&all, "vm show web").map_err(|e| e.to_string())?;
+        let is_held = |disk| shown.contains(&format!("disks[{disk}]: differs from the restored backup"));
+        if !is_held("vda") && is_held("vdb") { Ok(()) } else { Err(shown) }
+    })?;
+    assert_eq!(disks(&all)?, 2);
+    run(&all, "vm set web --add-disk empty=9 --wait")?;
+    run(&all, "vm migrate web --wait").map(drop)
+}
+
+#[test]
+fn a_guest_keeps_newer_devices_below_level_6() -> anyhow::Result<()> {
+    keeps_newer_devices(None)
+}
+
 /// A restored controller that has none of the hosts stops nobody, and is reported.
 #[test]
 fn a_rehearsal_stops_nothing() -> anyhow::Result<()> {
@@ -220,5 +263,13 @@ mod long {
         std::fs::write(all.site.path("fleet.backup"), server.get(&object)?)?;
         ensure!(local(&all, "restore fleet.backup --key-file backup.key --check")?.ok()?.contains("1 VMs"));
         Ok(())
+    }
+}
+
+mod external {
+    #[test]
+    fn a_guest_keeps_newer_devices_when_0_5_restores() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        super::keeps_newer_devices(Some(crate::upgrade::external::unpack_old(folder.path().join("dunlin"))?))
     }
 }
