@@ -49,6 +49,15 @@ mkdir /many
 fill-dir /many 1100
 "#;
 
+/// One file on ext4, for the gate: an emulated appliance takes minutes for [`FILL`].
+const FILL_SMALL: &str = r#"
+run
+part-disk /dev/sda mbr
+mkfs ext4 /dev/sda1
+mount /dev/sda1 /
+write /note "on ext4"
+"#;
+
 /// That file in /etc, as it is listed.
 const ODD: &str = r#"-rf 'a' "b" <i>&\x0a!é\xff\"#;
 
@@ -62,8 +71,12 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn start(controllers: u8) -> anyhow::Result<Self> {
+        Self::start_with(controllers, FILL)
+    }
+
+    fn start_with(controllers: u8, fill: &str) -> anyhow::Result<Self> {
         let fleet = Fleet::start(FleetOptions { controllers, hosts: 2, drivers: "qemu" })?;
-        let (share, random) = (pool::share(&fleet, "nas", 2)?, fill_disks(fleet.scratch())?);
+        let (share, random) = (pool::share(&fleet, "nas", 2)?, fill_disks(fleet.scratch(), fill)?);
         let [a, b] = ["test1.img", "test2.img"]
             .map(|file| format!("path={},format=raw", fleet.scratch().join(file).display()));
         fleet.ok(&[
@@ -127,11 +140,11 @@ impl Site {
 }
 
 /// Returns the content of the file `random`, which spans several pieces.
-fn fill_disks(folder: &Path) -> anyhow::Result<Vec<u8>> {
+fn fill_disks(folder: &Path, fill: &str) -> anyhow::Result<Vec<u8>> {
     let mut random = vec![0; 5_000_001];
     fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
     fs::write(folder.join("random"), &random)?;
-    fs::write(folder.join("fill"), format!("sparse test1.img 64M\nsparse test2.img 32M{FILL}"))?;
+    fs::write(folder.join("fill"), format!("sparse test1.img 64M\nsparse test2.img 32M{fill}"))?;
     let mut guestfish = Command::new(format!("{LIBGUESTFS}/guestfish"));
     guestfish.args(["--file", "fill"]).current_dir(folder).env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
     stdout(&mut guestfish).context("guestfish, which `tests/install test` unpacks")?;
@@ -149,45 +162,11 @@ fn column(listing: &Value, field: &str) -> Value {
 }
 
 #[test]
-fn real_qemu_files_come_back_from_ext4_and_ntfs() -> anyhow::Result<()> {
-    let site = Site::start(1)?;
-    let (root, etc) = (site.list(&[])?, site.list(&["vda1/etc/"])?);
-    assert_eq!(column(&root, "name"), json!(["vda1", "vda2", "vg-data"]));
-    assert_eq!(column(&root, "detail"), json!(["ext4", "ntfs Windows", "ext4"]));
-    assert_eq!(column(&etc, "name"), json!([ODD, "empty", "link", "pipe", "random"]));
-    assert_eq!(column(&etc, "kind"), json!(["file", "file", "link", "other", "file"]));
-    let page = site.list(&["/vda1/many", "--after", "00000500", "--limit", "2"])?;
-    assert_eq!(
-        (column(&page, "name"), &page["next_after"]),
-        (json!(["00000501", "00000502"]), &json!("00000502"))
-    );
-
-    for path in
-        ["/vda1/etc/random", "/vda1/etc/link", "/vda2/Users/Grüße 1.docx", r"/vda2/users\grüße 1.DOCX"]
-    {
-        ensure!(site.read(path)? == site.random, "{path} differs");
-    }
-    assert_eq!(site.read("/vg-data/note")?, b"on LVM");
-    stdout(&mut site.restore(&["/vda1/two\nlines"])?)?;
-    let archive = site.fleet.scratch().join("two_lines.tar");
-    assert_eq!(stdout(Command::new("tar").arg("-xOf").arg(archive).arg("./inner"))?, b"inside");
-    assert_eq!(site.read("/vda1/etc/empty")?, b"");
-
-    let odd = format!("/vda1/etc/{ODD}");
-    stdout(&mut site.restore(&[&odd])?)?;
-    assert_eq!(fs::read(site.fleet.scratch().join(r#"-rf 'a' "b" <i>&_!é__"#))?, b"odd");
-    let response = String::from_utf8(stdout(site.curl(1, &odd)?.arg("--include"))?)?;
-    ensure!(
-        response.contains(r#"attachment; filename="-rf _a_ _b_ _i_______";"#) && response.ends_with("\nodd"),
-        "{response}"
-    );
-
-    site.refuses(&odd, "--force")?;
-    site.refuses("/etc/hosts", "/vda1 or /vda2 or /vg-data")?;
-    site.refuses("/vda1/etc/hosts", "no file or folder /vda1/etc/hosts")?;
-    site.refuses("/vda1/etc/pipe", "neither a regular file nor a folder")?;
-    ensure!(site.fleet.ok(&["audit", "list", "-o", "json"])?.contains("/vg-data/note"));
-    Ok(())
+fn real_qemu_a_file_comes_back_from_a_backup() -> anyhow::Result<()> {
+    let site = Site::start_with(1, FILL_SMALL)?;
+    assert_eq!(column(&site.list(&["/vda1"])?, "name"), json!(["lost+found", "note"]));
+    assert_eq!(site.read("/vda1/note")?, b"on ext4");
+    site.refuses("/vda1/hosts", "no file or folder /vda1/hosts")
 }
 
 mod long {
@@ -259,5 +238,48 @@ mod long {
         let uid = backup["metadata"]["uid"].as_str().context("no uid")?;
         fs::remove_file(site.share.join(format!("backups/{uid}.backup")))?;
         site.refuses("/vda1", "the backup was deleted")
+    }
+
+    #[test]
+    fn real_qemu_files_come_back_from_ext4_and_ntfs() -> anyhow::Result<()> {
+        let site = Site::start(1)?;
+        let (root, etc) = (site.list(&[])?, site.list(&["vda1/etc/"])?);
+        assert_eq!(column(&root, "name"), json!(["vda1", "vda2", "vg-data"]));
+        assert_eq!(column(&root, "detail"), json!(["ext4", "ntfs Windows", "ext4"]));
+        assert_eq!(column(&etc, "name"), json!([ODD, "empty", "link", "pipe", "random"]));
+        assert_eq!(column(&etc, "kind"), json!(["file", "file", "link", "other", "file"]));
+        let page = site.list(&["/vda1/many", "--after", "00000500", "--limit", "2"])?;
+        assert_eq!(
+            (column(&page, "name"), &page["next_after"]),
+            (json!(["00000501", "00000502"]), &json!("00000502"))
+        );
+
+        for path in
+            ["/vda1/etc/random", "/vda1/etc/link", "/vda2/Users/Grüße 1.docx", r"/vda2/users\grüße 1.DOCX"]
+        {
+            ensure!(site.read(path)? == site.random, "{path} differs");
+        }
+        assert_eq!(site.read("/vg-data/note")?, b"on LVM");
+        stdout(&mut site.restore(&["/vda1/two\nlines"])?)?;
+        let archive = site.fleet.scratch().join("two_lines.tar");
+        assert_eq!(stdout(Command::new("tar").arg("-xOf").arg(archive).arg("./inner"))?, b"inside");
+        assert_eq!(site.read("/vda1/etc/empty")?, b"");
+
+        let odd = format!("/vda1/etc/{ODD}");
+        stdout(&mut site.restore(&[&odd])?)?;
+        assert_eq!(fs::read(site.fleet.scratch().join(r#"-rf 'a' "b" <i>&_!é__"#))?, b"odd");
+        let response = String::from_utf8(stdout(site.curl(1, &odd)?.arg("--include"))?)?;
+        ensure!(
+            response.contains(r#"attachment; filename="-rf _a_ _b_ _i_______";"#)
+                && response.ends_with("\nodd"),
+            "{response}"
+        );
+
+        site.refuses(&odd, "--force")?;
+        site.refuses("/etc/hosts", "/vda1 or /vda2 or /vg-data")?;
+        site.refuses("/vda1/etc/hosts", "no file or folder /vda1/etc/hosts")?;
+        site.refuses("/vda1/etc/pipe", "neither a regular file nor a folder")?;
+        ensure!(site.fleet.ok(&["audit", "list", "-o", "json"])?.contains("/vg-data/note"));
+        Ok(())
     }
 }

@@ -85,45 +85,6 @@ fn real_qemu_firmware_outlives_its_host() -> anyhow::Result<()> {
     has_marks(&fleet, "web", 2, true)
 }
 
-/// A backup has the state of a new VM. Its first disk keeps a later one through two restores, a reset and a change of host.
-#[test]
-fn real_qemu_a_replaced_disk_keeps_its_firmware_state() -> anyhow::Result<()> {
-    let fleet = fleet_with_pool()?;
-    let share = fleet.scratch().join("share");
-    fleet.line("vm create web --mem-mib 128 --uefi --tpm --disk pool=share,size=8 --start --wait")?;
-    let backup = super::backup::back_up_to(&fleet, "share")?;
-    let folder = share.join(format!("volumes/{}", fleet.vm("web")?.metadata.uid));
-    // A reset is noted in the state, which tells one state from another whatever the firmware writes.
-    let run_after = |change: &str| {
-        fleet.line(change)?;
-        fleet.line("vm start web --wait")?;
-        let host = set_free(&fleet)?;
-        let copy = std::fs::read_to_string(folder.join("vm.firmware"))?;
-        let state: serde_json::Value = serde_json::from_str(copy.lines().nth(1).context("no state")?)?;
-        anyhow::Ok((state["tpm_reset_ms"].as_u64(), host))
-    };
-    set_free(&fleet)?;
-    let (original, host) = run_after("vm reset-firmware web --tpm")?;
-    let restore = format!("vm restore web --backup {backup}");
-    assert_eq!((original.is_some(), run_after(&restore)?.0), (true, None));
-    fleet.ok(&["host", "cordon", &host])?;
-    run_after(&restore)?;
-    let (restored, _) = run_after("vm reset-firmware web --tpm")?;
-    let second = fleet.vm("web")?.spec.disks[0].name.clone();
-
-    let state_after_swap = |out: &str, back: &str| {
-        fleet.line(&format!("vm set web --remove-disk {out}"))?;
-        anyhow::Ok(run_after(&format!("vm set web --add-disk name={back},pool=share,size=8"))?.0)
-    };
-    assert_eq!(state_after_swap(second.as_str(), "vda")?, original);
-    assert_eq!(state_after_swap("vda", second.as_str())?, restored);
-    let kept = folder.join("vda.disk-firmware");
-    ensure!(kept.exists());
-    fleet.line("vm discard-disk web vda --wait")?;
-    ensure!(!kept.exists(), "a new disk of that name would get the state");
-    Ok(())
-}
-
 /// Stops `web`, and waits until the pool has all of its files. Returns its host.
 fn stop(fleet: &Fleet, share: &Path) -> anyhow::Result<String> {
     let vm = fleet.vm("web")?;
@@ -251,5 +212,44 @@ mod long {
         fleet.ok(&["vm", "start", "web", "--wait"])?;
         is_up(&fleet, "web", 1)?;
         has_marks(&fleet, "web", 3, true)
+    }
+
+    /// A backup has the state of a new VM. Its first disk keeps a later one through two restores, a reset and a change of host.
+    #[test]
+    fn real_qemu_a_replaced_disk_keeps_its_firmware_state() -> anyhow::Result<()> {
+        let fleet = fleet_with_pool()?;
+        let share = fleet.scratch().join("share");
+        fleet.line("vm create web --mem-mib 128 --uefi --tpm --disk pool=share,size=8 --start --wait")?;
+        let backup = crate::backup::back_up_to(&fleet, "share")?;
+        let folder = share.join(format!("volumes/{}", fleet.vm("web")?.metadata.uid));
+        // A reset is noted in the state, which tells one state from another whatever the firmware writes.
+        let run_after = |change: &str| {
+            fleet.line(change)?;
+            fleet.line("vm start web --wait")?;
+            let host = set_free(&fleet)?;
+            let copy = std::fs::read_to_string(folder.join("vm.firmware"))?;
+            let state: serde_json::Value = serde_json::from_str(copy.lines().nth(1).context("no state")?)?;
+            anyhow::Ok((state["tpm_reset_ms"].as_u64(), host))
+        };
+        set_free(&fleet)?;
+        let (original, host) = run_after("vm reset-firmware web --tpm")?;
+        let restore = format!("vm restore web --backup {backup}");
+        assert_eq!((original.is_some(), run_after(&restore)?.0), (true, None));
+        fleet.ok(&["host", "cordon", &host])?;
+        run_after(&restore)?;
+        let (restored, _) = run_after("vm reset-firmware web --tpm")?;
+        let second = fleet.vm("web")?.spec.disks[0].name.clone();
+
+        let state_after_swap = |out: &str, back: &str| {
+            fleet.line(&format!("vm set web --remove-disk {out}"))?;
+            anyhow::Ok(run_after(&format!("vm set web --add-disk name={back},pool=share,size=8"))?.0)
+        };
+        assert_eq!(state_after_swap(second.as_str(), "vda")?, original);
+        assert_eq!(state_after_swap("vda", second.as_str())?, restored);
+        let kept = folder.join("vda.disk-firmware");
+        ensure!(kept.exists());
+        fleet.line("vm discard-disk web vda --wait")?;
+        ensure!(!kept.exists(), "a new disk of that name would get the state");
+        Ok(())
     }
 }

@@ -45,23 +45,12 @@ fn real_qemu_the_article_from_end_to_end() -> anyhow::Result<()> {
 }
 
 #[test]
-fn real_qemu_virsh_prints_the_same_as_with_libvirtd() -> anyhow::Result<()> {
-    let libvirtd = Libvirtd::start("peer")?;
-    run(&cluster(1)?, &["comparison"], &[("LIBVIRTD", libvirtd.uri())])
-}
-
-#[test]
 fn real_qemu_pools_and_volumes_behave_as_clients_expect() -> anyhow::Result<()> {
     run(
         &Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?,
         &["pools", "volumes"],
         &[],
     )
-}
-
-#[test]
-fn real_qemu_a_member_installs_and_clones() -> anyhow::Result<()> {
-    run(&cluster(1)?, &["installing"], &[])
 }
 
 #[test]
@@ -75,11 +64,6 @@ fn with_guest_agent() -> anyhow::Result<Fleet> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
     fleet.import_guest_with("initrd-agent.img")?;
     Ok(fleet)
-}
-
-#[test]
-fn real_qemu_virsh_tunes_and_inspects_domains() -> anyhow::Result<()> {
-    run(&with_guest_agent()?, &["domain_calls", "guest_calls"], &[])
 }
 
 #[test]
@@ -158,6 +142,22 @@ mod long {
     #[test]
     fn real_qemu_desktop_programs_show_a_display_and_a_client_in_go_works() -> anyhow::Result<()> {
         run(&cluster(3)?, &["desktop"], &[])
+    }
+
+    #[test]
+    fn real_qemu_a_member_installs_and_clones() -> anyhow::Result<()> {
+        run(&cluster(1)?, &["installing"], &[])
+    }
+
+    #[test]
+    fn real_qemu_virsh_tunes_and_inspects_domains() -> anyhow::Result<()> {
+        run(&with_guest_agent()?, &["domain_calls", "guest_calls"], &[])
+    }
+
+    #[test]
+    fn real_qemu_virsh_prints_the_same_as_with_libvirtd() -> anyhow::Result<()> {
+        let libvirtd = Libvirtd::start("peer")?;
+        run(&cluster(1)?, &["comparison"], &[("LIBVIRTD", libvirtd.uri())])
     }
 }
 

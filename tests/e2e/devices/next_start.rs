@@ -114,25 +114,34 @@ fn real_qemu_a_guest_keeps_its_data_and_address_on_other_devices() -> anyhow::Re
     Ok(())
 }
 
-/// Microsoft has not signed the kernel on the disk.
-#[test]
-fn real_qemu_uefi_variables_follow_the_spec() -> anyhow::Result<()> {
-    let fleet = cluster(1)?;
-    fleet.ok(&["image", "import", "boot", &guest_dir()?.join("general/boot.raw").display().to_string()])?;
-    let restart = |change: &str, text: &str| {
-        fleet.line(change)?;
-        fleet.line("vm destroy web --wait")?;
-        leads_to(&fleet, "vm start web --wait", "web", text)
-    };
-    let create = "vm create web --mem-mib 256 --disk image=boot,bus=sata --uefi --tpm --start --wait";
-    leads_to(&fleet, create, "web", "starting Boot0001")?;
-    restart("vm set web --next --secure-boot", "Access Denied")?;
-    restart("vm set web --next --no-secure-boot", "starting Boot0001")?;
+mod long {
+    use super::*;
 
-    let set_aside =
-        || fleet.on_host("host-1", &format!("find {} -name '*.old' | wc -l", fleet.dir().display()));
-    let before: usize = set_aside()?.trim().parse()?;
-    restart("vm reset-firmware web --uefi --tpm", "starting Boot0001")?;
-    ensure!(set_aside()?.trim().parse::<usize>()? > before, "nothing was set aside");
-    Ok(())
+    /// Microsoft has not signed the kernel on the disk.
+    #[test]
+    fn real_qemu_uefi_variables_follow_the_spec() -> anyhow::Result<()> {
+        let fleet = cluster(1)?;
+        fleet.ok(&[
+            "image",
+            "import",
+            "boot",
+            &guest_dir()?.join("general/boot.raw").display().to_string(),
+        ])?;
+        let restart = |change: &str, text: &str| {
+            fleet.line(change)?;
+            fleet.line("vm destroy web --wait")?;
+            leads_to(&fleet, "vm start web --wait", "web", text)
+        };
+        let create = "vm create web --mem-mib 256 --disk image=boot,bus=sata --uefi --tpm --start --wait";
+        leads_to(&fleet, create, "web", "starting Boot0001")?;
+        restart("vm set web --next --secure-boot", "Access Denied")?;
+        restart("vm set web --next --no-secure-boot", "starting Boot0001")?;
+
+        let set_aside =
+            || fleet.on_host("host-1", &format!("find {} -name '*.old' | wc -l", fleet.dir().display()));
+        let before: usize = set_aside()?.trim().parse()?;
+        restart("vm reset-firmware web --uefi --tpm", "starting Boot0001")?;
+        ensure!(set_aside()?.trim().parse::<usize>()? > before, "nothing was set aside");
+        Ok(())
+    }
 }
