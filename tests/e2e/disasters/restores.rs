@@ -210,7 +210,7 @@ fn keeps_newer_devices(restorer: Option<PathBuf>) -> anyhow::Result<()> {
     let _h2 = agent(&all, "h2", "h2", &all.ok(&["token", "create"])?, &[])?;
     await_output(&all, "host show h2", &["Up"])?;
     let refused = local(&all, "vm migrate web --wait")?;
-    ensure!(refused.status != 0, "{refused:?}");
+    ensure!(refused.stderr.contains("the guest would be changed on another host"), "{refused:?}");
 
     run(&all, "vm set web --add-disk empty=8")?;
     eventually("the first disk is in the spec again", LIMIT, || {

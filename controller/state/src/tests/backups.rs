@@ -125,6 +125,29 @@ fn start(fleet: &mut Fleet, vm: u64, disks: Vec<Disk>) {
     fleet.observe(vm, Seen::Running { pid: Some(7), vnc: None }).unwrap();
 }
 
+/// The times of all backups since then move into one minute, of which retention would keep only one.
+#[test]
+fn a_backup_from_a_time_that_is_corrected_does_not_expire() {
+    const DAY_MS: u64 = 86_400_000;
+    let expires_after = |set_back_ms| {
+        let mut fleet = fleet();
+        reports(&mut fleet, "");
+        fleet.now += 10 * DAY_MS;
+        let mut write = create("vm1");
+        if let Write::Object(ObjectWrite::Create { object, .. }) = &mut write
+            && let Object::Backup(backup) = &mut **object
+        {
+            backup.spec.expires = true;
+        }
+        fleet.write_ok(write);
+        fleet.now += DAY_MS;
+        fleet.ok(&Command::SetTimeBack { total_ms: set_back_ms });
+        backup(&fleet).spec.expires
+    };
+    assert!(expires_after(DAY_MS / 2), "it was made before the corrected time");
+    assert!(!expires_after(2 * DAY_MS));
+}
+
 /// The backup's snapshot is taken and read by its host, and then removed. Until then the VM cannot leave its host. The
 /// backup stays when the VM is deleted. Deleting the backup removes its file.
 #[test]
