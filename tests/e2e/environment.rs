@@ -133,6 +133,9 @@ mod long {
         let words: Vec<_> =
             words.map(|word| if *word == home { there.as_str() } else { word.as_str() }).collect();
         ensure!(words.contains(&there.as_str()), "{words:?}");
+        site.start("copied", &words, &[])?.ends_saying(&["this machine is a copy"])?;
+        // The message allows that for a machine that replaces the original.
+        std::fs::remove_file(copy.join("tls/machine"))?;
         site.start("foreign", &words, &[])?.ends_saying(&[
             "belongs to cluster",
             "another authority",
