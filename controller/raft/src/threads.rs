@@ -46,6 +46,16 @@ pub(super) async fn in_background<T: Send + 'static>(
     result.await.map_err(|_| io::Error::other(format!("the thread {name} has panicked")))
 }
 
+fn below_core(name: &str, workers: usize, niceness: i32) -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder
+        .worker_threads(workers)
+        .thread_name(name)
+        .on_thread_start(move || lower_priority(niceness))
+        .enable_all();
+    builder
+}
+
 /// A runtime that can be dropped anywhere, also in async code.
 #[derive(Debug)]
 pub struct Threads {
@@ -63,18 +73,16 @@ impl Threads {
     /// Threads for the sessions of agents, so that no ping or lease waits for a caller, or for work on the whole cluster. As many as the
     /// current runtime has.
     pub fn for_sessions() -> io::Result<Self> {
-        Self::below_core("sessions", Handle::current().metrics().num_workers(), SESSIONS_NICENESS)
+        let mut builder =
+            below_core("sessions", Handle::current().metrics().num_workers(), SESSIONS_NICENESS);
+        // A worker's own queue holds 256 tasks, and the others wait in the global one. Tokio would prefer the worker's, so that on a full
+        // CPU some sessions wait many times longer than the rest. This takes from both in turn.
+        Ok(Self { runtime: Some(builder.global_queue_interval(2).build()?) })
     }
 
     /// A thread for the leader's own work, so that this never queues behind callers. Its loops are one task.
     pub fn for_leader() -> io::Result<Self> {
-        Self::below_core("leader", 1, CALLS_NICENESS)
-    }
-
-    fn below_core(name: &str, workers: usize, niceness: i32) -> io::Result<Self> {
-        let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(workers).thread_name(name).on_thread_start(move || lower_priority(niceness));
-        Ok(Self { runtime: Some(builder.enable_all().build()?) })
+        Ok(Self { runtime: Some(below_core("leader", 1, CALLS_NICENESS).build()?) })
     }
 
     /// Spawns tasks on these threads.
