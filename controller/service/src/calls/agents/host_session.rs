@@ -236,7 +236,10 @@ impl<'a> HostSession<'a> {
         let command = Command::SetCapabilities { host, session, capabilities };
         let (replica, done) = (self.node.replica.clone(), CancellationToken::new());
         (self.stored, self.storing) = (None, Some((done.clone(), Instant::now() + STORE_WAIT_MAX)));
+        let batch_at = self.node.sessions.next_batch();
         tokio::spawn(async move {
+            // When a pool fails, all hosts report it. Commands that are proposed together share an entry of the log.
+            tokio::time::sleep_until(batch_at).await;
             if let Err(error) = replica.propose_in_term(term, &command).await {
                 tracing::debug!(%host, %error, "capabilities were not stored");
             }
