@@ -16,6 +16,7 @@ pub const ENTRIES: &[&str] = &[
     "identity",
     "joining",
     "machine",
+    crate::session::set_back::FILE,
     "lock",
     "lease",
     "vms",

@@ -5,23 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use dunlin_model::Revision;
 use dunlin_model::vm::VmSpec;
 
 use crate::device_change::{self, Change};
 use crate::journal::Record;
 
-/// Every release skips at least so many revisions in a restore, less those that were committed after the backup.
-const RESTORE_GAP_MIN: u64 = 500_000_000_000;
-
 /// Why a change is held. It also marks such a change in [`Record::stuck`], which an older agent respects after a downgrade.
 const REASON: &str =
     "differs from the restored backup, and stays as it is until it is set or the VM restarts";
-
-/// Was the cluster restored between two desired sets?
-pub(crate) const fn is_restore_between(earlier: Revision, later: Revision) -> bool {
-    later.0.saturating_sub(earlier.0) >= RESTORE_GAP_MIN
-}
 
 /// The changes towards `spec` that the guest must not get, as entries of [`Record::stuck`]: all of them if the spec is from a backup,
 /// and else those that were held before and that no user has set since.

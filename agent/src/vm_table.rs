@@ -29,7 +29,6 @@ use uuid::Uuid;
 
 pub(crate) use self::report::{Changes, Sent};
 use crate::journal::{Damaged, Record};
-use crate::restored_spec::is_restore_between;
 
 /// Why a desired set is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -283,7 +282,7 @@ impl VmTable {
             }
             let previous = if first { slot.record.generation } else { previous };
             slot.is_from_backup |=
-                set.level < Level::RECORDED_SETTINGS && is_restore_between(previous, set.generation);
+                set.level < Level::RECORDED_SETTINGS && previous.is_restored_before(set.generation);
             slot.is_from_backup &= slot.has_new_spec();
         }
         drop(inner);

@@ -14,6 +14,7 @@ mod live;
 mod networks;
 mod outage;
 mod routine;
+pub(crate) mod set_back;
 pub mod simulation;
 mod stop_check;
 
@@ -22,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use dunlin_model::capabilities::HostCapabilities;
+use dunlin_model::refusal::RefusalCause;
 use dunlin_model::{ErrorCode, Fault, Level, Name};
 use dunlin_pki::Refusal;
 use dunlin_proto::v1::from_agent::Message as Up;
@@ -35,6 +37,7 @@ use tonic::transport::Channel;
 
 use self::live::Assigned;
 use self::outage::Outage;
+use self::set_back::RequiredRevision;
 use crate::console::Tunnels;
 use crate::host::Host;
 use crate::identity::{Identity, IdentityError};
@@ -102,6 +105,7 @@ pub(super) struct Agent {
     last_session: Option<u64>,
     /// What the last desired set has assigned to this host.
     assigned: Assigned,
+    required_revision: RequiredRevision,
     /// The controller seems to be of the oldest release, which refuses hosts with capabilities that it does not know: they are left out.
     is_oldest_release: bool,
     /// The most agents that the leader had during this session.
@@ -124,6 +128,7 @@ enum Round {
 /// if another agent has its identity: then somebody should be told at once.
 pub(crate) async fn attend(host: Arc<Host>, identity: Identity) -> Result<(), IdentityError> {
     let mut agent = Agent {
+        required_revision: RequiredRevision::load(&host.config.data_dir),
         host,
         identity,
         tunnels: Tunnels::default(),
@@ -170,6 +175,13 @@ impl Agent {
                 None => {
                     self.is_oldest_release = false;
                     return Round::Held;
+                }
+                // Other controllers may have the current state.
+                Some(End::Goodbye(fault)) if fault.message.contains(RefusalCause::NewerState.problem()) => {
+                    if fault.code == ErrorCode::StaleRevision {
+                        self.required_revision.raise(self.host.vms.generation());
+                    }
+                    outage.note(&endpoint, &fault.message);
                 }
                 Some(End::Goodbye(fault)) => {
                     let remedy = outage::remedy(&fault);
@@ -308,6 +320,7 @@ impl Agent {
             waits_for_turn: true,
             last_session: self.last_session.unwrap_or(0),
             assignments_digest: self.assigned.digest(),
+            required_revision: self.required_revision.after(self.host.vms.generation()).0,
         }
     }
 }

@@ -48,6 +48,7 @@ pub(super) fn remedy(refusal: &Fault) -> Option<&'static str> {
 
 fn remedy_for(message: &str) -> Option<&'static str> {
     let causes = [
+        (RefusalCause::NewerState.problem().to_owned(), RefusalCause::NewerState),
         (ClockAhead.to_string(), RefusalCause::ClockAhead),
         (Refusal::Expired.to_string(), RefusalCause::Expired),
         (NotOurs.to_string(), RefusalCause::OtherAuthority),

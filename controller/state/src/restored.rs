@@ -10,6 +10,7 @@ use std::sync::Arc;
 use dunlin_model::desired::SettingsVersion;
 use dunlin_model::fnv::Fnv;
 use dunlin_model::ha::lease::HostLease;
+use dunlin_model::host::HostPhase;
 use dunlin_model::image::Image;
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase};
 use dunlin_model::project::Project;
@@ -17,7 +18,9 @@ use dunlin_model::task::TaskPhase;
 use dunlin_model::template::Template;
 use dunlin_model::vm::{Disk, Power, Vm, VmPhase, VmStatus};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ClusterId, ErrorCode, Identity, Incarnation, Level, Name, Object, Timestamp, VmId};
+use dunlin_model::{
+    ClusterId, ErrorCode, HostId, Identity, Incarnation, Level, Name, Object, Revision, Timestamp, VmId,
+};
 
 use crate::command::{Command, MigrationEvent, Stamp};
 use crate::state::Fence;
@@ -68,6 +71,14 @@ impl State {
     #[must_use]
     pub fn restored_at(&self) -> Incarnation {
         self.cluster().and_then(|cluster| cluster.status.restored_at).unwrap_or_default()
+    }
+
+    /// The highest revision of a desired set that a host can have got. One that has a higher one has followed a history which this state
+    /// has lost without a restore. Only hosts that are up get desired sets, so this does not grow while a host is away.
+    #[must_use]
+    pub fn highest_revision_sent(&self, host: HostId) -> Revision {
+        let away = self.host(host).filter(|host| host.status.phase != HostPhase::Up);
+        away.map_or(self.revision, |host| host.metadata.revision)
     }
 
     /// Is the VM only known from the backup? Then it has not started since the restore, and may run on a host that has not reported yet.

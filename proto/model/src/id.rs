@@ -80,6 +80,17 @@ counter! {
     Incarnation,
 }
 
+impl Revision {
+    /// Every release skips at least so many revisions in a restore, less those that were committed after the backup.
+    const RESTORE_GAP_MIN: u64 = 500_000_000_000;
+
+    /// Was the cluster restored after this revision and before `later`?
+    #[must_use]
+    pub const fn is_restored_before(self, later: Self) -> bool {
+        later.0.saturating_sub(self.0) >= Self::RESTORE_GAP_MIN
+    }
+}
+
 /// A controller's number within its cluster, 1 and up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]

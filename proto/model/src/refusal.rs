@@ -21,6 +21,8 @@ pub enum RefusalCause {
     BeforeRestore,
     /// It is a controller that was restored from a backup of this cluster.
     Restored,
+    /// It is a host that has followed a later state of the cluster than the controllers have.
+    NewerState,
 }
 
 /// A machine that a controller has lately turned away.
@@ -51,6 +53,7 @@ impl RefusalCause {
             Self::Copy => "it is a copy with the same identity",
             Self::BeforeRestore => "it is from before the restore, and goes on with the old state",
             Self::Restored => "it was restored from a backup of this cluster",
+            Self::NewerState => "it has followed a newer state of the cluster than the controllers have",
         }
     }
 
@@ -68,6 +71,9 @@ impl RefusalCause {
             }
             (Self::Restored, _) => {
                 "keep a rehearsal away from the hosts, or use `--new-identity` for it; after a real restore, stop the old controllers"
+            }
+            (Self::NewerState, _) => {
+                "the controllers were set back: unless others still run this cluster, stop them and run `dunlin restore --in-place` on one (docs/troubleshooting.md). Its VMs keep running"
             }
             (Self::Expired, Role::Controller) => "check the clocks; it renews its certificate by itself",
             (_, Role::Controller) => "replace it with `dunlin controller replace`, or remove it",

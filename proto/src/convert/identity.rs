@@ -20,5 +20,6 @@ choices!(RefusalCause {
     OldRelease,
     Copy,
     BeforeRestore,
-    Restored
+    Restored,
+    NewerState
 });

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_model::{ErrorCode, Fault, Level};
+use dunlin_model::{ErrorCode, Fault, Level, Revision};
 use dunlin_proto::v1::from_agent::Message;
 use dunlin_proto::{read, v1};
 use tonic::Streaming;
@@ -72,6 +72,7 @@ fn said(hello: v1::Hello) -> Hello {
         takes_deltas: hello.takes_deltas,
         waits_for_turn: hello.waits_for_turn,
         last_session: hello.last_session,
+        required_revision: Revision(hello.required_revision),
         // A release from before there were feature levels sends 0.
         level: Level(hello.level.max(Level::OLDEST.0)),
         capabilities: read(hello.capabilities.map(v1::HostCapabilities::known), "capabilities"),

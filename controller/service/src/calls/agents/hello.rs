@@ -8,7 +8,7 @@ use std::time::Duration;
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host::HostStatus;
 use dunlin_model::refusal::RefusalCause;
-use dunlin_model::{ErrorCode, Fault, HostId, Identity, Invalid, Level};
+use dunlin_model::{ErrorCode, Fault, HostId, Identity, Invalid, Level, Revision};
 use dunlin_state::{Command, Stamp, State};
 
 use crate::caller::Peer;
@@ -41,6 +41,8 @@ pub struct Hello {
     pub waits_for_turn: bool,
     /// The last session of this process of the agent. 0: it has had none, or its release does not say.
     pub last_session: u64,
+    /// The lowest revision whose orders it follows. 0: any, or its release does not say.
+    pub required_revision: Revision,
 }
 
 /// A session that is open.
@@ -86,6 +88,10 @@ pub async fn open(
     if hello.level < view.level() {
         node.keys.refusals.note(Some(peer.identity), capabilities.address, RefusalCause::OldRelease);
         return Err(too_old(&hello.version, hello.level, view.level()));
+    }
+    if hello.required_revision > view.highest_revision_sent(host) {
+        node.keys.refusals.note(Some(peer.identity), capabilities.address, RefusalCause::NewerState);
+        return Err(set_back(view.revision(), hello.required_revision));
     }
     let is_pinged = hello.waits_for_turn;
     let identified = Identified { host, hello, capabilities, address, peer };
@@ -174,6 +180,14 @@ pub(super) fn too_old(version: &str, reads: Level, level: Level) -> Fault {
          release as the controllers; VMs keep running meanwhile"
     );
     Fault::new(ErrorCode::WrongState, message)
+}
+
+/// The refusal of a host whose guests are newer than the state, which would have it delete them. `StaleRevision` tells the host that
+/// further writes could reach its revision. They cannot if these controllers are from before a restore.
+fn set_back(current: Revision, required: Revision) -> Fault {
+    let code =
+        if current.is_restored_before(required) { ErrorCode::WrongState } else { ErrorCode::StaleRevision };
+    Fault::new(code, format!("this host is refused: {}", RefusalCause::NewerState.problem()))
 }
 
 fn identify(state: &State, hello: &Hello, peer: &Peer) -> Result<HostId, Fault> {
