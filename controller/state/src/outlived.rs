@@ -1,6 +1,6 @@
 //! VMs of which their host has a newer state than the backup from which the cluster was restored.
 //!
-//! The host is sent nothing about such a VM until it is adopted. So the VM shows a reason, and orders for its guest are refused.
+//! The host is sent nothing about such a VM until it is adopted. So the VM shows a reason, and orders for its guest and its disks are refused.
 
 use dunlin_model::host::{GuestAddress, Host, Stranger};
 use dunlin_model::vm::{OUTLIVED, Vm, VmPhase};
@@ -25,20 +25,20 @@ fn newer_on<'a>(state: &'a State, vm: &Vm) -> Option<&'a Host> {
     reported(state, vm).filter(|_| is_settled).map(|(host, _)| host)
 }
 
+/// Names a host that may have a newer state of the VM, since it has not reported yet.
+fn unheard_host(state: &State, vm: &Vm) -> Option<String> {
+    if !state.is_unconfirmed(vm) || state.level() < Level::RECORDED_SETTINGS {
+        return None;
+    }
+    let host = &state.hosts().find(|host| host.status.unheard)?.metadata.name;
+    Some(format!("it may run on host {host}, which has not reported since a backup was restored"))
+}
+
 /// The guest may belong to another project by now. Mere files of it cannot be adopted, and go with the VM.
 fn refuse_deletion(state: &State, vm: &Vm) -> Result<(), Rejected> {
     let adoptable = reported(state, vm).filter(|(_, guest)| guest.project.is_some() || guest.undescribed);
-    let is_silent = |host: &&Host| host.status.unheard && state.level() >= Level::RECORDED_SETTINGS;
-    let why = match adoptable {
-        _ if !state.is_unconfirmed(vm) || vm.status.phase == VmPhase::Deleting => return Ok(()),
-        Some((host, _)) => outlived_message(vm, host),
-        None => match state.hosts().find(is_silent).map(|host| &host.metadata.name) {
-            Some(host) => {
-                format!("it may run on host {host}, which has not reported since a backup was restored")
-            }
-            None => return Ok(()),
-        },
-    };
+    let why = adoptable.map(|(host, _)| outlived_message(vm, host)).or_else(|| unheard_host(state, vm));
+    let Some(why) = why.filter(|_| vm.status.phase != VmPhase::Deleting) else { return Ok(()) };
     Err(Rejected::new(ErrorCode::WrongState, format!("VM {} cannot be deleted yet: {why}", vm.metadata.name)))
 }
 
@@ -78,22 +78,98 @@ pub(crate) fn show(state: &State, vm: &mut Vm) {
     }
 }
 
-/// Refuses a write that the guest would have to follow.
+/// What a write needs of a VM.
+#[derive(Clone, Copy)]
+enum Need {
+    /// That its guest follows. A VM without a host only waits for its adoption.
+    Orders,
+    /// To read or change its disks, which may have the data of another project by now.
+    Disks,
+    Deletion,
+}
+
+fn need(state: &State, write: &Write) -> Option<(VmId, Need)> {
+    Some(match write {
+        Write::DeleteVm { uid } | Write::DeleteVmWithVolumes { uid } => (*uid, Need::Deletion),
+        Write::UpdateVm { uid, .. } | Write::SetPower { uid, .. } => (*uid, Need::Orders),
+        Write::CreateMigration { spec, .. } => (spec.vm, Need::Disks),
+        Write::CreateSnapshot { spec, .. } => (spec.vm, Need::Disks),
+        Write::DeleteSnapshot { uid } => (state.snapshot(*uid)?.spec.vm, Need::Disks),
+        Write::CloneVm { from, .. } => (*from, Need::Disks),
+        Write::RestoreVm { write, .. } => (need(state, write.inner())?.0, Need::Disks),
+        Write::CreateTask { spec, .. } | Write::StartWorkflow { spec, .. } => {
+            (spec.kind == Kind::Vm).then_some((VmId(spec.uid), Need::Disks))?
+        }
+        // What these contain is checked when it is applied. A backup is, whenever it begins to read.
+        Write::Checked { .. }
+        | Write::WithImages { .. }
+        | Write::Object(_)
+        // These change only the state.
+        | Write::AdoptVm { .. }
+        | Write::ReleaseVm { .. }
+        | Write::RenameVm { .. }
+        | Write::Transfer { .. }
+        | Write::UpdateSnapshot { .. }
+        | Write::CreateVm { .. }
+        | Write::CreateVms { .. }
+        | Write::CancelMigration { .. }
+        | Write::CancelTask { .. }
+        | Write::PauseTask { .. }
+        | Write::DecideRecommendation { .. }
+        | Write::UpdateHost { .. }
+        | Write::RemoveHost { .. }
+        | Write::CreateImage { .. }
+        | Write::UpdateImage { .. }
+        | Write::DeleteImage { .. }
+        | Write::UpdateCluster { .. }
+        | Write::CreateToken { .. }
+        | Write::Rights(_) => return None,
+    })
+}
+
+/// Refuses a write that needs what only the host knows.
 pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
-    let uid = match write {
-        Write::DeleteVm { uid } | Write::DeleteVmWithVolumes { uid, .. } => {
-            return state.vm(*uid).map_or(Ok(()), |vm| refuse_deletion(state, vm));
-        }
-        Write::UpdateVm { uid, .. } | Write::SetPower { uid, .. } => *uid,
-        Write::CreateMigration { spec, .. } => spec.vm,
-        Write::CreateSnapshot { spec, .. } => spec.vm,
-        Write::CreateTask { spec, .. } | Write::StartWorkflow { spec, .. } if spec.kind == Kind::Vm => {
-            VmId(spec.uid)
-        }
-        _ => return Ok(()),
+    let Some((vm, need)) = need(state, write).and_then(|(uid, need)| Some((state.vm(uid)?, need))) else {
+        return Ok(());
     };
-    let Some(vm) = state.vm(uid).filter(|vm| vm.status.host.is_some()) else { return Ok(()) };
-    let Some(host) = newer_on(state, vm) else { return Ok(()) };
-    let message = format!("VM {} takes no orders: {}", vm.metadata.name, outlived_message(vm, host));
-    Err(Rejected::new(ErrorCode::WrongState, message))
+    match need {
+        Need::Deletion => refuse_deletion(state, vm),
+        Need::Disks => refuse_disk_access(state, vm),
+        Need::Orders => match newer_on(state, vm).filter(|_| vm.status.host.is_some()) {
+            Some(host) => Err(takes_no_orders(vm, &outlived_message(vm, host))),
+            None => Ok(()),
+        },
+    }
+}
+
+/// Refuses to read or change the disks of a VM that is newer than the backup, or may be.
+pub(crate) fn refuse_disk_access(state: &State, vm: &Vm) -> Result<(), Rejected> {
+    let why = match reported(state, vm) {
+        Some((host, _)) => Some(outlived_message(vm, host)),
+        None if vm.status.host.is_none() => unheard_host(state, vm),
+        None => None,
+    };
+    why.map_or(Ok(()), |why| Err(takes_no_orders(vm, &why)))
+}
+
+fn takes_no_orders(vm: &Vm, why: &str) -> Rejected {
+    Rejected::new(ErrorCode::WrongState, format!("VM {} takes no orders: {why}", vm.metadata.name))
+}
+
+impl State {
+    /// Refuses to reach into the guest of a VM, by a console or its guest agent, unless it is certain that it is still of the VM's project.
+    pub fn refuse_foreign_guest(&self, vm: &Vm) -> Result<(), Rejected> {
+        // What it lacks may be its project, if another one has that name.
+        let is_own =
+            |guest: &Stranger| guest.project.as_ref() == Some(&vm.spec.project) && guest.lacks.is_empty();
+        let why = match reported(self, vm) {
+            Some((_, guest)) if is_own(guest) => None,
+            Some((host, _)) => Some(outlived_message(vm, host)),
+            None => {
+                let host = vm.status.place().or(vm.status.last_host).and_then(|host| self.host(host));
+                unheard_host(self, vm).filter(|_| host.is_some_and(|host| host.status.unheard))
+            }
+        };
+        why.map_or(Ok(()), |why| Err(takes_no_orders(vm, &why)))
+    }
 }

@@ -106,6 +106,7 @@ pub(super) fn permitted_vm<'a>(
     }
     let project = &vm.spec.project;
     access::authorise(node, caller, state, (verb, Kind::Vm, Scope::Project(project)), name)?;
+    state.refuse_foreign_guest(vm).map_err(crate::fault::rejected)?;
     Ok(vm)
 }
 
