@@ -47,7 +47,7 @@ fn found_on(state: &State, observed: &Observed, host: &Host) -> Vec<Stranger> {
             undescribed: spec.is_none() && has_process(seen),
             project: recorded.map(|spec| spec.project.clone()),
             addresses: recorded.map(addresses_of).unwrap_or_default(),
-            lacks: recorded.map(|spec| lacks(state, spec)).unwrap_or_default(),
+            lacks: recorded.map(|spec| lacks(state, seen, spec, None)).unwrap_or_default(),
         })
     };
     newer_than_backup(state, observed, host.metadata.uid).map(unknown_guest).collect()

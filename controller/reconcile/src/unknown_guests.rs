@@ -146,18 +146,22 @@ const fn is_active(seen: &ObservedVm) -> bool {
     matches!(seen.process, Process::Running | Process::Paused)
 }
 
-/// Why a guest that is newer than the backup must not be adopted on this host yet.
+/// Why a guest that is newer than the backup must not be adopted on this host yet. `project`: the one that an admin has chosen for it.
 #[must_use]
 pub fn adoption_objection(
     state: &State,
     observed: &Observed,
     host: HostId,
     seen: &ObservedVm,
+    project: Option<&Name>,
 ) -> Option<String> {
     let runs_it = |other| observed.sight(state, other).vm(seen.vm).is_some_and(is_active);
     let lacking = || {
         let spec = unmanaged(state, observed, host).find(|guest| guest.vm == seen.vm)?.spec.as_ref()?;
-        lacks(state, spec).into_iter().next().filter(|_| state.level() >= Level::RECORDED_SETTINGS)
+        lacks(state, seen, spec, project)
+            .into_iter()
+            .next()
+            .filter(|_| state.level() >= Level::RECORDED_SETTINGS)
     };
     match newest_host(state, observed, seen.vm)
         .filter(|newest| *newest != host)
@@ -172,8 +176,13 @@ pub fn adoption_objection(
 
 /// What a guest needs that the backup does not have, each with a remedy. The spec is that of its host, which names volumes by uid: their
 /// names may mean others now.
-pub(super) fn lacks(state: &State, spec: &VmSpec) -> Vec<String> {
-    let project = &spec.project;
+pub(super) fn lacks(state: &State, seen: &ObservedVm, spec: &VmSpec, chosen: Option<&Name>) -> Vec<String> {
+    let project = chosen.unwrap_or(&spec.project);
+    if chosen.is_none() && state.has_lost_name(project, seen.settings.and_then(|recorded| recorded.project)) {
+        return vec![format!(
+            "its project {project} is missing, and the backup has an earlier one of that name: delete that and create it again, or adopt the guest with --project"
+        )];
+    }
     if state.object_named(Kind::Project, project).is_none() {
         return vec![format!("its project {project} is missing: create it again")];
     }

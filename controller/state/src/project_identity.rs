@@ -29,7 +29,8 @@ impl State {
     }
 
     /// Is it certain that the name does not mean that project? It was deleted here, or the cluster was restored to its predecessor.
-    fn has_lost_name(&self, name: &Name, identity: Option<ProjectIdentity>) -> bool {
+    #[must_use]
+    pub fn has_lost_name(&self, name: &Name, identity: Option<ProjectIdentity>) -> bool {
         let Some((cluster, then)) = self.cluster().zip(identity) else { return false };
         let has_predecessor = self.project_named(name).is_some_and(|now| now.metadata.created < then.created);
         then.cluster == cluster.metadata.uid

@@ -93,9 +93,10 @@ impl State {
     #[must_use]
     pub fn settings_version(&self, vm: &Vm) -> Option<SettingsVersion> {
         (self.level() >= Level::RECORDED_SETTINGS).then(|| {
-            let mut digest = Fnv::default();
-            serde_json::to_writer(&mut digest, &(vm.told(), &vm.metadata.labels)).expect("a spec is JSON");
-            SettingsVersion { restored_at: self.restored_at(), digest: digest.0 }
+            let (mut digest, project) = (Fnv::default(), self.project_identity(&vm.spec.project));
+            let settings = (vm.told(), &vm.metadata.labels, project.map(|project| project.uid));
+            serde_json::to_writer(&mut digest, &settings).expect("a spec is JSON");
+            SettingsVersion { restored_at: self.restored_at(), digest: digest.0, project }
         })
     }
 

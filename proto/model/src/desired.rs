@@ -275,8 +275,11 @@ pub struct Assignment {
 pub struct SettingsVersion {
     /// The `status.restored_at` of the cluster that has assigned the settings; 0 if it was never restored.
     pub restored_at: Incarnation,
-    /// A hash of spec and labels.
+    /// A hash of spec, labels and project.
     pub digest: u64,
+    /// The project of the VM, to tell it from an earlier one of its name. None for the project `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<ProjectIdentity>,
 }
 
 /// What a host does for the high availability of a VM.

@@ -44,7 +44,7 @@ records!(DesiredSet { host, generation, assignments, acts, images, pools, volume
     Ok(())
 });
 
-records!(SettingsVersion { restored_at, digest });
+records!(SettingsVersion { restored_at, digest, project });
 
 records!(Assignment {
     vm,

@@ -188,7 +188,11 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 repeated_changes: u32::from(drop_saved),
                 earlier_boot_disk,
                 kept_in_pools: Default::default(),
-                settings: firmware.map(|restored_at| SettingsVersion { restored_at, digest: 7 }),
+                settings: firmware.map(|restored_at| SettingsVersion {
+                    restored_at,
+                    digest: 7,
+                    project: None,
+                }),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

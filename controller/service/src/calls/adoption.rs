@@ -113,14 +113,16 @@ pub fn write(state: &State, observed: &Observed, asked: &Adopt) -> Result<Write,
         Some(found) => {
             let seen = observed.sight(state, found.host).vm(found.guest.vm);
             let newer = seen.filter(|seen| is_newer_than_backup(state, seen));
-            if let Some(why) = newer.and_then(|seen| adoption_objection(state, observed, found.host, seen)) {
+            let project = (!asked.project.is_empty()).then(|| name("project", &asked.project)).transpose()?;
+            let objection = |seen| adoption_objection(state, observed, found.host, seen, project.as_ref());
+            if let Some(why) = newer.and_then(objection) {
                 let message = format!(
                     "guest {:?} on host {} cannot be adopted: {why}",
                     found.guest.name, found.host_name
                 );
                 return Err(Fault::new(ErrorCode::WrongState, message));
             }
-            adopted(state, found, asked, newer)?
+            adopted(state, found, (&asked.rename, project), newer)?
         }
         None => again(state, asked)?,
     };
@@ -153,7 +155,7 @@ fn chosen(state: &State, observed: &Observed, asked: &Adopt) -> Result<Option<Un
 fn adopted(
     state: &State,
     found: Unmanaged,
-    asked: &Adopt,
+    (rename, project): (&str, Option<Name>),
     newer: Option<&ObservedVm>,
 ) -> Result<Write, Fault> {
     let continues = newer.map(|seen| seen.incarnation);
@@ -168,10 +170,10 @@ fn adopted(
     let Some(mut spec) = guest.spec.clone() else {
         return Err(wrong(format!("cannot be adopted: {}", guest.problem)));
     };
-    if !asked.project.is_empty() {
-        spec.project = name("project", &asked.project)?;
+    if let Some(project) = project {
+        spec.project = project;
     }
-    let called = if asked.rename.is_empty() { &guest.name } else { &asked.rename };
+    let called = if rename.is_empty() { &guest.name } else { rename };
     Ok(Write::AdoptVm { uid: guest.vm, name: name("rename", called)?, spec, host, continues, recorded })
 }
 
