@@ -332,6 +332,8 @@ impl Level {
     pub const RECORDED_SETTINGS: Self = Self(6);
     /// A machine that joins under the name of a revoked host takes its place and its settings.
     pub const REINSTALLED_HOSTS: Self = Self(6);
+    /// A host whose certificates are all of a dropped authority joins again with a token, without a revocation.
+    pub const DROPPED_AUTHORITIES: Self = Self(6);
     /// Admins can acknowledge warnings of the doctor.
     pub const ACKNOWLEDGEMENTS: Self = Self(6);
     /// Admins can set the cluster's time back.

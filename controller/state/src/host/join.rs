@@ -2,6 +2,7 @@
 
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostSpec, HostStatus};
+use dunlin_model::identity::Issued;
 use dunlin_model::{ErrorCode, HostId, Identity, Labels, Level, Name, Role, meta};
 
 use crate::command::Ask;
@@ -70,15 +71,19 @@ fn take_over_settings(
     Ok((labels, old.spec))
 }
 
-/// Lets a host join again that was revoked or whose certificates have all expired. That needs a new token, and so the consent of an admin.
+/// Lets a host join again that has no valid certificate any more. That needs a new token, and so the consent of an admin.
 ///
 /// A host that a restored cluster has not heard of may trust only a later authority. It needs no revocation, and leaves the token to the others.
 fn readmit(draft: &mut Draft, token_sha256: &str, host: Host, ask: &Ask) -> Result<(), Rejected> {
     let identity = Identity::Host(host.metadata.uid);
     let now = draft.now();
     let holder = draft.state.trust.holders.get(&identity);
-    let holds =
-        |issued: &dunlin_model::identity::Issued, floor| issued.serial >= floor && issued.expires > now;
+    let is_trusted = |issued: &Issued| {
+        let authorities = draft.state.trust.authorities();
+        draft.state.level() < Level::DROPPED_AUTHORITIES
+            || authorities.iter().any(|one| one.id == issued.authority)
+    };
+    let holds = |issued: &Issued, floor| issued.serial >= floor && issued.expires > now && is_trusted(issued);
     let is_unheard = host.status.unheard && draft.state.level() >= Level::RECORDED_SETTINGS;
     if !is_unheard
         && holder.is_some_and(|holder| holder.issued.iter().any(|issued| holds(issued, holder.floor)))
