@@ -104,6 +104,13 @@ impl Plain for Pool {
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
         local::refuse_deleted(self)?;
+        let name = &self.metadata.name;
+        if state.cluster().is_some_and(|cluster| cluster.spec.backups.pool.as_ref() == Some(name)) {
+            let message = format!(
+                "cannot delete pool {name}: the cluster backs itself up there; choose another pool with `dunlin cluster set --backup-pool`"
+            );
+            return Err(Rejected::new(ErrorCode::InUse, message));
+        }
         unused(state, self, "delete")
     }
 
