@@ -11,6 +11,7 @@ use dunlin_model::desired::SettingsVersion;
 use dunlin_model::fnv::Fnv;
 use dunlin_model::ha::lease::HostLease;
 use dunlin_model::host::HostPhase;
+use dunlin_model::identity::Issued;
 use dunlin_model::image::Image;
 use dunlin_model::migration::{MigrationOutcome, MigrationPhase};
 use dunlin_model::project::Project;
@@ -87,6 +88,12 @@ impl State {
         let restored = self.restored_at();
         // New VMs start at exactly this number.
         vm.status.incarnation < restored && self.fence(vm.metadata.uid).highest > restored
+    }
+
+    /// Is this certificate known from a restored backup? Then its holder may have renewed it since.
+    #[must_use]
+    pub fn is_from_backup(&self, issued: &Issued) -> bool {
+        self.trust.counters.serial.saturating_sub(issued.serial) >= LOST_COMMANDS_MAX
     }
 
     /// The version of a VM's settings, as its host records it. None below the feature level for that.

@@ -27,6 +27,7 @@ pub(super) fn hosts(state: &State, members: &[Member], now: Timestamp, found: &m
     let newest: BTreeMap<_, _> = state
         .trust()
         .holders()
+        .filter(|(_, holder)| !holder.issued.iter().all(|issued| state.is_from_backup(issued)))
         .filter_map(|(who, holder)| Some((who, holder.issued.iter().map(|issued| issued.expires).max()?)))
         .collect();
     let refusals = Refusals::of(members);
