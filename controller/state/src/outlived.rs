@@ -93,6 +93,9 @@ fn need(state: &State, write: &Write) -> Option<(VmId, Need)> {
         Write::DeleteVm { uid } | Write::DeleteVmWithVolumes { uid } => (*uid, Need::Deletion),
         Write::UpdateVm { uid, .. } | Write::SetPower { uid, .. } => (*uid, Need::Orders),
         Write::CreateMigration { spec, .. } => (spec.vm, Need::Disks),
+        Write::DecideRecommendation { uid, approve: true, .. } => {
+            (state.open_recommendations().find(|open| open.metadata.uid == *uid)?.spec.vm, Need::Disks)
+        }
         Write::CreateSnapshot { spec, .. } => (spec.vm, Need::Disks),
         Write::DeleteSnapshot { uid } => (state.snapshot(*uid)?.spec.vm, Need::Disks),
         Write::CloneVm { from, .. } => (*from, Need::Disks),
@@ -115,7 +118,7 @@ fn need(state: &State, write: &Write) -> Option<(VmId, Need)> {
         | Write::CancelMigration { .. }
         | Write::CancelTask { .. }
         | Write::PauseTask { .. }
-        | Write::DecideRecommendation { .. }
+        | Write::DecideRecommendation { approve: false, .. }
         | Write::UpdateHost { .. }
         | Write::RemoveHost { .. }
         | Write::CreateImage { .. }
