@@ -99,11 +99,7 @@ impl Daemon {
         // It is left over, or missing.
         let _ = std::fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket).map_err(failed)?;
-        let mut stored = load(&folder).map_err(failed)?;
-        // The heartbeats of a copy would make the original look alive after it has died.
-        if Machine::this(&config.data_dir, "").check(&config.data_dir).is_err() {
-            stored.heartbeats.clear();
-        }
+        let stored = load_own(&config.data_dir, &Machine::this(&config.data_dir, "")).map_err(failed)?;
         let guard = Mutex::new(Guard::resume(stored, config.watchdog));
         let (changed, renewed, stored) = Default::default();
         let has_stored_work = AtomicBool::new(true);
@@ -235,5 +231,33 @@ fn load(folder: &Path) -> io::Result<Stored> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Stored::default()),
         // Only a crash of the machine leaves it damaged.
         read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
+    }
+}
+
+/// The same without the heartbeats of another machine: a copy would make its original look alive after that has died.
+fn load_own(data_dir: &Path, machine: &Machine) -> io::Result<Stored> {
+    let mut stored = load(&data_dir.join(FOLDER))?;
+    if machine.check(data_dir).is_err() {
+        stored.heartbeats.clear();
+    }
+    Ok(stored)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_of_a_machine_writes_no_heartbeats() {
+        let (data, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let uid = uuid::Uuid::nil();
+        let heartbeat = serde_json::json!({"host": uid, "pool_uid": uid, "path": "/srv", "every_ms": 1000});
+        let table = serde_json::json!({"heartbeats": {"shared": heartbeat}});
+        std::fs::create_dir(data.path().join(FOLDER)).unwrap();
+        std::fs::write(data.path().join(FOLDER).join(TABLE), table.to_string()).unwrap();
+        let original = Machine::this(data.path(), "10.0.0.1");
+        original.store(data.path());
+        let heartbeats = |machine| load_own(data.path(), &machine).unwrap().heartbeats.len();
+        assert_eq!([original, Machine::this(other.path(), "10.0.0.2")].map(heartbeats), [1, 0]);
     }
 }
