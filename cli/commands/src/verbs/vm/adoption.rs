@@ -37,6 +37,7 @@ pub struct VmAdoptArgs {
     pub wait: WaitArgs,
 }
 
+const HEAD: [&str; 8] = ["NAME", "HOST", "DRIVER", "RUNS", "CPUS", "MEMORY", "LEFT OUT", "UID"];
 const TAKEN_OVER: &[VmPhase] = &[VmPhase::Running, VmPhase::Paused, VmPhase::Stopped, VmPhase::Saved];
 
 async fn unmanaged(session: &Session) -> Result<Vec<Unmanaged>, Failure> {
@@ -50,12 +51,13 @@ pub(super) async fn list(session: &Session) -> Result<(), Failure> {
     match session.format {
         Format::Json | Format::Yaml => output::value(session.format, &all),
         Format::Table | Format::Wide if all.is_empty() => output::line("none"),
-        Format::Table | Format::Wide => {
-            let rows = all.iter().map(row);
-            output::line(&columns(
-                &["NAME", "HOST", "DRIVER", "RUNS", "CPUS", "MEMORY", "LEFT OUT", "UID"],
-                rows,
-            ))
+        Format::Table => output::line(&columns(&HEAD, all.iter().map(row))),
+        Format::Wide => {
+            let rows = all.iter().map(|one| {
+                let project = one.guest.spec.as_ref().map_or("-", |spec| spec.project.as_str());
+                [row(one), vec![project.to_owned()]].concat()
+            });
+            output::line(&columns(&[&HEAD[..], &["PROJECT"]].concat(), rows))
         }
     }
 }
