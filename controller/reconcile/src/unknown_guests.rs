@@ -178,9 +178,10 @@ pub fn adoption_objection(
 /// names may mean others now.
 pub(super) fn lacks(state: &State, seen: &ObservedVm, spec: &VmSpec, chosen: Option<&Name>) -> Vec<String> {
     let project = chosen.unwrap_or(&spec.project);
-    if chosen.is_none() && state.has_lost_name(project, seen.settings.and_then(|recorded| recorded.project)) {
+    let identity = seen.settings.and_then(|recorded| recorded.project).filter(|_| *project == spec.project);
+    if state.has_lost_name(project, identity) {
         return vec![format!(
-            "its project {project} is missing, and the backup has an earlier one of that name: delete that and create it again, or adopt the guest with --project"
+            "its project {project} is missing, and the backup has an earlier one of that name: delete that and create it again, or adopt the guest into another project"
         )];
     }
     if state.object_named(Kind::Project, project).is_none() {
