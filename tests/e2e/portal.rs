@@ -8,7 +8,7 @@ use dunlin_tests::{Fleet, FleetOptions, pool, sealed};
 
 const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web");
 
-fn playwright(spec: &str) -> Command {
+pub(crate) fn playwright(spec: &str) -> Command {
     let mut command = Command::new(format!("{WEB}/node_modules/.bin/playwright"));
     command.args(["test", spec]).current_dir(WEB);
     command

@@ -88,3 +88,52 @@ fn a_leader_with_a_full_disk_hands_over() -> anyhow::Result<()> {
 
     all.kill(2)
 }
+
+/// The host is away until the old state has a higher revision than it has followed, so only its own last session tells.
+#[test]
+fn hosts_do_not_follow_controllers_that_were_set_back() -> anyhow::Result<()> {
+    let (mut all, h1) = cluster(1)?;
+    all.kill(1)?;
+    copy(&all.site.path("c1"), &all.site.path("snapshot"))?;
+    restart(&mut all, 1)?;
+    all.wait_answering()?;
+    let write = |all: &Controllers, from: u64, to: u64| {
+        (from..to).try_for_each(|number| all.ok(&["project", "create", &format!("p{number}")]).map(drop))
+    };
+    write(&all, 0, 5)?;
+    local(&all, "vm create db --driver test --mem-mib 64 --disk empty=8 --start --wait")?.ok()?;
+    let before = json(&all, "vm show db")?;
+    h1.kill()?;
+    all.kill(1)?;
+    std::fs::remove_dir_all(all.site.path("c1/raft"))?;
+    copy(&all.site.path("snapshot"), &all.site.path("c1"))?;
+    restart(&mut all, 1)?;
+    all.wait_answering()?;
+    wait_host(&all, "Down")?;
+    write(&all, 5, 35)?;
+    let revision = |object: &serde_json::Value| object["metadata"]["revision"].as_u64();
+    ensure!(revision(&json(&all, "project show p34")?) > revision(&before));
+
+    let h1 = agent(&all, "h1", "h1", "", &[])?;
+    await_output(&all, "doctor", &["has followed a newer state", "restore --in-place"])?;
+    eventually("the host requires a restore", LIMIT, || {
+        std::fs::metadata(all.site.path("h1/required-revision")).map_err(|e| e.to_string())
+    })?;
+    // Now the host's own revision is higher too.
+    local(&all, "host set h1 --rack r7")?.ok()?;
+    h1.kill()?;
+    all.kill(1)?;
+    restart(&mut all, 1)?;
+    let _h1 = agent(&all, "h1", "h1", "", &[])?;
+    await_output(&all, "doctor", &["has followed a newer state"])?;
+
+    all.kill(1)?;
+    let mut runbook = Runbook::of("All controllers were set back")?;
+    runbook.ok(&all, "restore --in-place")?;
+    restart(&mut all, 1)?;
+    await_output(&all, "vm list --unmanaged", &["db"])?;
+    runbook.ok(&all, "vm adopt --all")?;
+    runbook.ok(&all, "host uncordon")?;
+    assert_eq!(json(&all, "vm show db")?["status"]["pid"], before["status"]["pid"]);
+    runbook.end()
+}

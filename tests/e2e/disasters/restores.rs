@@ -30,6 +30,8 @@ fn schedule_backups(all: &Controllers) -> anyhow::Result<()> {
     ensure!(without_key.stderr.contains("--key-file"), "{without_key:?}");
     let shared = local(all, "pool set vault --backup-key-file backup.key")?;
     ensure!(shared.stderr.contains("hosts get those of pools"), "{shared:?}");
+    let deleted = local(all, "pool delete vault")?;
+    ensure!(deleted.stderr.contains("the cluster backs itself up there"), "{deleted:?}");
     needs_all_rights(all)
 }
 
@@ -188,6 +190,51 @@ fn a_newer_guest_keeps_its_address_and_waits_for_what_it_needs() -> anyhow::Resu
     Ok(())
 }
 
+/// Since the backup, a VM that was off has gone to another project, and the name of a deleted project to a new one.
+#[test]
+fn a_restore_gives_no_guest_to_a_former_project() -> anyhow::Result<()> {
+    let (mut all, _h1) = cluster(1)?;
+    let run = |all: &Controllers, lines: &[&str]| {
+        lines.iter().try_for_each(|line| local(all, line)?.ok().map(drop))
+    };
+    let small = "--driver test --mem-mib 64 --disk empty=8 --start --wait";
+    std::fs::create_dir(all.site.path("vault"))?;
+    let pool = format!("pool create vault --path {}", all.site.path("vault").display());
+    run(&all, &[&pool, "project create shop", "project create lab", &format!("vm create moved {small}")])?;
+    run(&all, &["vm destroy moved --wait", "snapshot create moved early --wait", "backup fleet.backup"])?;
+    run(&all, &["vm transfer moved --to lab", "vm start moved --wait", "vm destroy moved --wait"])?;
+    run(&all, &["project delete shop", "project create shop"])?;
+    run(
+        &all,
+        &[
+            &format!("vm create first --project shop {small}"),
+            &format!("vm create second --project shop {small}"),
+        ],
+    )?;
+
+    all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+    await_output(&all, "doctor", &["it is of project lab", "the backup has an earlier one of that name"])?;
+    for line in [
+        "vm clone moved copy",
+        "vm backup moved --to vault",
+        "snapshot create moved late",
+        "snapshot revert early",
+        "snapshot delete early",
+        "vm logs moved",
+    ] {
+        let refused = local(&all, line)?;
+        ensure!(refused.stderr.contains("takes no orders"), "{line}: {refused:?}");
+    }
+    await_output(&all, "vm list --unmanaged -o wide", &["PROJECT", "lab", "shop"])?;
+    ensure!(local(&all, "vm adopt first")?.stderr.contains("an earlier one of that name"));
+    run(&all, &["vm adopt first --project lab --wait", "project delete shop", "project create shop"])?;
+    run(&all, &["vm adopt --all --wait"])?;
+    for (vm, project) in [("moved", "lab"), ("first", "lab"), ("second", "shop")] {
+        assert_eq!(json(&all, &format!("vm show {vm}"))?["spec"]["project"], project, "{vm}");
+    }
+    Ok(())
+}
+
 /// Below level 6 the leader sends the spec of the backup. `restorer` is the program that restores it, if not this release.
 fn keeps_newer_devices(restorer: Option<PathBuf>) -> anyhow::Result<()> {
     let mut all = Controllers::found_with(1, &["--level", "5"])?;
@@ -244,6 +291,24 @@ mod long {
     use dunlin_tests::s3::{BUCKET, Server};
 
     use super::*;
+
+    #[test]
+    fn the_portal_adopts_all_newer_guests() -> anyhow::Result<()> {
+        dunlin_tests::sealed::run(|_| {
+            let (mut all, _h1) = cluster(1)?;
+            local(&all, "backup fleet.backup")?.ok()?;
+            for name in ["first", "second"] {
+                local(&all, &format!("vm create {name} --driver test --mem-mib 64 --start --wait"))?.ok()?;
+            }
+            all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+            await_output(&all, "doctor", &["vm first", "vm second"])?;
+            let cli = command(&all, "")?;
+            let mut browser = crate::portal::playwright("tasks/restore.spec.ts");
+            browser.envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))));
+            ensure!(browser.env("DUNLIN", cli.get_program()).status()?.success());
+            Ok(())
+        })
+    }
 
     #[test]
     fn a_backup_in_a_bucket_is_read_with_its_key() -> anyhow::Result<()> {

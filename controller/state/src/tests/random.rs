@@ -272,6 +272,8 @@ pub(super) fn command(fleet: &Fleet, draw: Draw) -> Command {
         }
         31 if a < 40 => Command::RaiseLevel { to: Level(u32::from(b % 3)) },
         30 => Command::Observe { vm, host, incarnation: Incarnation(u64::from(a)), seen: seen(b, a) },
+        31 if a < 60 => Command::Acknowledge { id: format!("{:08x}", b / 128), is_acknowledged: b % 2 == 0 },
+        31 if a < 80 => Command::SetTimeBack { total_ms: u64::from(b) * 100 },
         _ => Command::Sweep,
     }
 }

@@ -152,3 +152,10 @@ fn another_cluster_waits_for_no_host() {
     assert_eq!(state.vms().count(), 2);
     assert!(state.vms().all(|vm| vm.status.host.is_none() && !state.is_unconfirmed(vm)));
 }
+
+#[test]
+fn a_certificate_in_the_backup_may_have_been_renewed() {
+    let (saved, now) = backup();
+    let issued = saved.trust().newest(&Identity::Host(host_id(0))).unwrap().clone();
+    assert!(!saved.is_from_backup(&issued) && saved.restored(None, now).is_from_backup(&issued));
+}

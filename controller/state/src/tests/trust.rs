@@ -156,6 +156,27 @@ fn a_revoked_host_comes_back_only_with_a_token() {
     fleet.ok(&joins);
 }
 
+#[test]
+fn a_host_that_has_missed_a_rotation_comes_back_with_a_token() {
+    let mut fleet = Fleet::trusting();
+    let joins = |token: &str, ask| Command::JoinHost {
+        token_sha256: token.to_owned(),
+        uid: host_id(0),
+        name: "h0".parse().unwrap(),
+        labels: Default::default(),
+        ask,
+    };
+    let expires = fleet.now + DAY;
+    fleet.ok(&fleet.token("first"));
+    fleet.ok(&joins("first", asked("k2", "a", expires)));
+    fleet.ok(&change(TrustChange::Rotate { authority: authority("b") }));
+    fleet.ok(&fleet.token("second"));
+    let again = joins("second", asked("k3", "b", expires));
+    fleet.says(&again, ErrorCode::Unauthenticated, "another key");
+    fleet.ok(&change(TrustChange::Drop { authority: "a".to_owned(), force: true }));
+    fleet.ok(&again);
+}
+
 /// During a rotation two authorities are trusted, until nobody needs the old one. No event contains a private key. Expired
 /// holders are forgotten, and a snapshot contains all of this.
 #[test]

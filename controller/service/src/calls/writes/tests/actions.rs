@@ -437,7 +437,10 @@ fn set_quota(turn: &mut Turn<'_>) -> Done {
 }
 
 fn change_cluster(turn: &mut Turn<'_>) -> Done {
-    label(turn, Kind::Cluster, json!({"spec": {"migrations_per_host": 3}}))
+    let backups = json!({"pool": turn.dice.pick(&POOLS), "key": "ab".repeat(32), "keep": 3});
+    let changes = [json!({"migrations_per_host": 3}), json!({"backups": backups})];
+    let spec = &changes[usize::from(turn.dice.one_in(2))];
+    label(turn, Kind::Cluster, json!({"spec": spec}))
 }
 
 fn label_host(turn: &mut Turn<'_>) -> Done {

@@ -86,7 +86,7 @@ impl Oracle {
                 .foreign_change()
                 .or_else(|| judged.foreign_address(site))
                 .or_else(|| judged.broken_reservation()),
-            Self::References => judged.lost_reference(),
+            Self::References => judged.lost_reference().or_else(|| judged.lost_backup_pool()),
             Self::Unnamed => judged
                 .changes()
                 .find_map(|change| judged.unnamed(change))
@@ -273,6 +273,14 @@ impl<'a> Judged<'a> {
             );
             Some(said((Some(old), None), &what))
         })
+    }
+
+    fn lost_backup_pool(&self) -> Option<String> {
+        let pool = self.after.cluster()?.spec.backups.pool.as_ref()?;
+        self.after
+            .pool_named(pool)
+            .is_none()
+            .then(|| format!("the cluster backs itself up to {pool}, which is gone"))
     }
 
     fn unnamed(&self, change: Change<'_>) -> Option<String> {
