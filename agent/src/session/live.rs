@@ -8,8 +8,9 @@ use std::time::Duration;
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::{Assignment, DesiredSet};
 use dunlin_model::observed::ActReport;
+use dunlin_model::refusal::RefusalCause;
 use dunlin_model::task::Act;
-use dunlin_model::{ErrorCode, Fault, HostId, Invalid};
+use dunlin_model::{ErrorCode, Fault, HostId, Invalid, Role};
 use dunlin_pki::KeyPair;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::v1::to_agent::Message as Down;
@@ -104,9 +105,9 @@ impl Agent {
         channel: &Channel,
     ) -> Option<End> {
         match message {
-            Down::Desired(set) => take_in(&self.host, self.identity.host, assigned.read(set, &[])),
+            Down::Desired(set) => self.follow(assigned.read(set, &[])),
             Down::DesiredDelta(v1::DesiredDelta { set, unchanged }) => {
-                take_in(&self.host, self.identity.host, assigned.read(set.unwrap_or_default(), &unchanged));
+                self.follow(assigned.read(set.unwrap_or_default(), &unchanged));
             }
             Down::Ping(ping) => {
                 self.agents.fetch_max(ping.agents, Ordering::Relaxed);
@@ -139,6 +140,18 @@ impl Agent {
             Down::Welcome(_) => {}
         }
         None
+    }
+
+    /// Takes in a desired set, unless it comes from controllers that were set back.
+    fn follow(&self, set: Result<DesiredSet, Invalid>) {
+        let followed = self.host.vms.generation();
+        if set.as_ref().is_ok_and(|set| !self.required_revision.admits(set.generation, followed)) {
+            let (problem, remedy) =
+                (RefusalCause::NewerState.problem(), RefusalCause::NewerState.remedy(Role::Host));
+            tracing::error!(problem, remedy, "this host ignores its orders");
+            return;
+        }
+        take_in(&self.host, self.identity.host, set);
     }
 
     /// Renews the certificate when it is time, over the open connection, while the session goes on: the next connection uses the new one.

@@ -198,6 +198,7 @@ async fn killed_while_it_starts_guests() {
 /// Sets of an older generation and assignments of an older incarnation are refused, after a restart too.
 #[tokio::test]
 async fn outdated_orders_are_refused() {
+    const RESTORED: u64 = 1_000_000_000_000;
     let fake = Fake::start().await;
     let mut host = TestHost::new("n1", &[&fake]);
     host.start().await;
@@ -210,10 +211,12 @@ async fn outdated_orders_are_refused() {
     fake.tell(id, 10, &[assign(one, 3, running())], &[]).await;
     fake.sees("running", id, one, runs_as(3)).await;
 
-    // A former leader: its whole set is refused.
+    // Controllers that were set back are refused until they are restored, also when their generation has caught up.
     fake.tell(id, 9, &[assign(one, 3, Role::Hold)], &[]).await;
-    fake.tell(id, 11, &[assign(one, 2, Role::Hold)], &[]).await;
-    taken_in(11).await;
+    fake.tell(id, 11, &[assign(one, 3, Role::Discard { elsewhere: false })], &[]).await;
+    fake.tell(id, RESTORED, &[assign(one, 2, Role::Hold)], &[]).await;
+    taken_in(RESTORED).await;
+    assert!(host.config.data_dir.join(crate::session::set_back::FILE).exists());
     host.restart(&fake).await;
     let resumed = |state: &mut fake::State| {
         let heard = state.hosts.get(&id)?;
@@ -221,8 +224,8 @@ async fn outdated_orders_are_refused() {
     };
     assert!(fake.until("a complete report", resumed).await >= 10);
     fake.tell(id, 9, &[assign(one, 3, Role::Discard { elsewhere: false })], &[]).await;
-    fake.tell(id, 12, &[assign(one, 2, running())], &[]).await;
-    taken_in(12).await;
+    fake.tell(id, RESTORED + 1, &[assign(one, 2, running())], &[]).await;
+    taken_in(RESTORED + 1).await;
     fake.sees("the guest", id, one, runs_as(3)).await;
     assert_eq!(host.sim().list().await.unwrap().len(), 1);
 }

@@ -89,3 +89,20 @@ fn a_newer_guest_is_not_deleted_with_the_vm_of_the_backup() {
     let refusal = apply(&mut fleet.state, &stamp, &delete).unwrap_err();
     assert!(refusal.message.contains("dunlin vm adopt v1"), "{refusal}");
 }
+
+#[test]
+fn a_host_that_has_reported_holds_back_only_its_newer_guests_while_it_is_down() {
+    let mut fleet = restored();
+    for number in 1..3 {
+        fleet.reconnect(number, Vec::new());
+    }
+    let session = fleet.state.host(host(0)).unwrap().status.session;
+    fleet.ok(&Command::CloseSession { host: host(0), session, message: String::new() });
+    fleet.observed = crate::Observed::new(Timestamp(fleet.now));
+    let objection = |number| {
+        crate::unknown_guests::objection(&fleet.state, &fleet.observed, fleet.state.vm(vm(number)).unwrap())
+    };
+    assert_eq!(objection(0), None);
+    let (reason, message) = objection(1).unwrap();
+    assert!(reason == OUTLIVED && message.contains("dunlin host remove h0 --force"), "{reason}: {message}");
+}

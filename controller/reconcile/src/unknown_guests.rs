@@ -21,10 +21,11 @@ pub fn is_newer_than_backup(state: &State, seen: &ObservedVm) -> bool {
     }
     let has_something = has_process(seen) || seen.has_volumes || seen.saved.is_some();
     let Some(vm) = state.vm(seen.vm) else { return has_something };
-    let was_started = seen.incarnation > vm.status.incarnation && has_something;
-    let was_changed = seen.incarnation >= vm.status.incarnation
+    let Some(in_backup) = state.incarnation_in_backup(vm) else { return false };
+    let was_started = seen.incarnation > in_backup && has_something;
+    let was_changed = seen.incarnation >= in_backup
         && seen.settings.is_some_and(|recorded| state.differs_from_backup(seen.vm, recorded));
-    (was_started || was_changed) && state.is_unconfirmed(vm) && vm.status.phase != VmPhase::Deleting
+    (was_started || was_changed) && vm.status.phase != VmPhase::Deleting
 }
 
 /// Is this only the incoming copy of a migration that never ran? Then its source has everything.
@@ -110,22 +111,26 @@ pub(super) fn objection(state: &State, observed: &Observed, vm: &Vm) -> Option<(
 
 /// Where a VM may run that the state knows only from the backup.
 fn may_run(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
-    if !state.is_unconfirmed(vm) {
-        return None;
-    }
+    state.incarnation_in_backup(vm)?;
     let is_there = |host: &HostId| {
         observed.sight(state, *host).vm(vm.metadata.uid).is_some_and(|seen| is_newer_than_backup(state, seen))
     };
-    if let Some(host) = observed.reporters(vm.metadata.uid).find(is_there).and_then(|host| state.host(host)) {
+    let reporter = observed.reporters(vm.metadata.uid).find(is_there).and_then(|host| state.host(host));
+    if let Some(host) = reporter.or_else(|| state.outlived_on(vm)) {
         return Some((OUTLIVED.to_owned(), outlived_message(vm, host)));
     }
-    Some(("Unheard".to_owned(), unheard_host(state, observed)?))
+    Some(("Unheard".to_owned(), unheard_host(state, observed).filter(|_| state.is_unconfirmed(vm))?))
 }
 
-/// Names a host that may run any VM of the backup, since it is neither connected nor known to be off.
+/// Names a host that may run any VM of the backup, since it has not reported its guests and is not known to be off.
 fn unheard_host(state: &State, observed: &Observed) -> Option<String> {
     let unheard = |host: &&Host| {
-        observed.sight(state, host.metadata.uid).view().is_none() && host.status.lease.powered_off.is_none()
+        let status = &host.status;
+        // Only from that level on does the state know of which VMs a host that is down has a newer state.
+        let has_reported = state.level() >= Level::STRANGERS && status.session > 0 && !status.unheard;
+        !has_reported
+            && observed.sight(state, host.metadata.uid).view().is_none()
+            && status.lease.powered_off.is_none()
     };
     let host = &state.hosts().find(unheard)?.metadata.name;
     Some(format!(

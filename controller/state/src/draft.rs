@@ -127,6 +127,9 @@ impl<'a> Draft<'a> {
             ports::follow(self.state, vm);
             devices::follow(vm);
             vm_ids::follow(self.state, vm);
+            if matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
+                self.state.set_incarnation_in_backup(vm.metadata.uid, None);
+            }
             let is_pending = |vm: &Vm| vm.status.phase == VmPhase::Pending;
             if vm.spec.next.is_some()
                 && is_pending(vm)

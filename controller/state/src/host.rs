@@ -144,7 +144,9 @@ pub(crate) fn note_unknown_guests(
 ) -> Result<(), Rejected> {
     let mut host = in_session(draft, id, session)?;
     // Guests that were adopted meanwhile are known.
-    let is_unknown = |one: &&Stranger| draft.state.vm(one.vm).is_none_or(|vm| draft.state.is_unconfirmed(vm));
+    let is_unknown = |one: &&Stranger| {
+        draft.state.vm(one.vm).is_none_or(|vm| draft.state.incarnation_in_backup(vm).is_some())
+    };
     let before =
         std::mem::replace(&mut host.status.strangers, found.iter().filter(is_unknown).cloned().collect());
     host.status.unheard = false;

@@ -90,6 +90,22 @@ impl State {
         vm.status.incarnation < restored && self.fence(vm.metadata.uid).highest > restored
     }
 
+    /// The incarnation that the VM has in the restored backup, if it has not run since. A start may have failed because its guest runs on a
+    /// host that the backup lacks.
+    #[must_use]
+    pub fn incarnation_in_backup(&self, vm: &Vm) -> Option<Incarnation> {
+        let unconfirmed = self.is_unconfirmed(vm).then_some(vm.status.incarnation);
+        unconfirmed.or_else(|| self.fence(vm.metadata.uid).backup_incarnation)
+    }
+
+    /// Keeps that incarnation over a start, or forgets it.
+    pub(crate) fn set_incarnation_in_backup(&mut self, vm: VmId, backup_incarnation: Option<Incarnation>) {
+        let fence = self.fence(vm);
+        if fence.backup_incarnation != backup_incarnation && self.level() >= Level::RECORDED_SETTINGS {
+            self.fences.insert(vm, Fence { backup_incarnation, ..fence });
+        }
+    }
+
     /// Is this certificate known from a restored backup? Then its holder may have renewed it since.
     #[must_use]
     pub fn is_from_backup(&self, issued: &Issued) -> bool {
@@ -177,7 +193,10 @@ impl State {
             // Asked now, because the incarnation may change below.
             let had_host = crate::disks::had_host(&vm);
             let backup_digest = self.settings_version(&vm).map(|version| version.digest);
-            self.fences.insert(uid, Fence { highest: floor.next(), backup_digest, ..fence });
+            self.fences.insert(
+                uid,
+                Fence { highest: floor.next(), backup_digest, backup_incarnation: None, ..fence },
+            );
             if !same_cluster {
                 continue;
             }

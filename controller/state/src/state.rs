@@ -107,6 +107,9 @@ pub struct Fence {
     /// The digest of the VM's settings in the backup from which the cluster was restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_digest: Option<u64>,
+    /// The VM's incarnation in that backup, from its first start after the restore until it has run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_incarnation: Option<Incarnation>,
 }
 
 /// Role and expiry of an unused join token. The token itself is not stored, only its hash.

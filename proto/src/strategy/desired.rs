@@ -156,6 +156,10 @@ fn disk_move() -> impl Strategy<Value = DiskMoveOrder> {
     })
 }
 
+fn settings(restored_at: dunlin_model::Incarnation) -> SettingsVersion {
+    SettingsVersion { restored_at, digest: 7, project: None }
+}
+
 pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
     let sets = [(); 2].map(|()| btree_set(name(), 0..2));
     let files = (vec("/[a-z]{1,8}", 0..3), any::<bool>(), images(), sets, labels(), of(incarnation()));
@@ -188,11 +192,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 repeated_changes: u32::from(drop_saved),
                 earlier_boot_disk,
                 kept_in_pools: Default::default(),
-                settings: firmware.map(|restored_at| SettingsVersion {
-                    restored_at,
-                    digest: 7,
-                    project: None,
-                }),
+                settings: firmware.map(settings),
             }
         });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));

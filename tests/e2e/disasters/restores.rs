@@ -201,6 +201,7 @@ fn a_restore_gives_no_guest_to_a_former_project() -> anyhow::Result<()> {
     std::fs::create_dir(all.site.path("vault"))?;
     let pool = format!("pool create vault --path {}", all.site.path("vault").display());
     run(&all, &[&pool, "project create shop", "project create lab", &format!("vm create moved {small}")])?;
+    run(&all, &["volume create data --pool vault --size 8", "vm set moved --add-disk volume=data --wait"])?;
     run(&all, &["vm destroy moved --wait", "snapshot create moved early --wait", "backup fleet.backup"])?;
     run(&all, &["vm transfer moved --to lab", "vm start moved --wait", "vm destroy moved --wait"])?;
     run(&all, &["project delete shop", "project create shop"])?;
@@ -220,11 +221,19 @@ fn a_restore_gives_no_guest_to_a_former_project() -> anyhow::Result<()> {
         "snapshot create moved late",
         "snapshot revert early",
         "snapshot delete early",
+        "snapshot download early early.img --disk vda",
         "vm logs moved",
+        "vm rename moved gone",
+        "volume download data data.img",
+        "volume copy data mine",
+        "volume grow data --size 16",
     ] {
         let refused = local(&all, line)?;
-        ensure!(refused.stderr.contains("takes no orders"), "{line}: {refused:?}");
+        ensure!(refused.stderr.contains("dunlin vm adopt moved"), "{line}: {refused:?}");
     }
+    let removal = local(&all, "host remove h1 --force")?;
+    ensure!(removal.stderr.contains("dunlin vm transfer moved --to lab"), "{removal:?}");
+    run(&all, &["vm transfer moved --to lab"])?;
     await_output(&all, "vm list --unmanaged -o wide", &["PROJECT", "lab", "shop"])?;
     ensure!(local(&all, "vm adopt first")?.stderr.contains("an earlier one of that name"));
     run(&all, &["vm adopt first --project lab --wait", "project delete shop", "project create shop"])?;

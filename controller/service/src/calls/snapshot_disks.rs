@@ -171,6 +171,10 @@ fn find<'a>(
     if asked.store {
         access::authorise(node, caller, state, (Verb::Create, Kind::Image, Scope::Anywhere), "")?;
     }
+    state
+        .vm(snapshot.spec.vm)
+        .map_or(Ok(()), |vm| state.refuse_disk_access(vm))
+        .map_err(crate::fault::rejected)?;
     if snapshot.status.phase != SnapshotPhase::Ready {
         let message = format!("snapshot {} is {}, not Ready", snapshot.metadata.name, snapshot.status.phase);
         return Err(Fault::new(ErrorCode::WrongState, message));

@@ -1,6 +1,6 @@
 //! Whether the cluster could be restored. After a restore: the hosts that have not reported yet, and the guests that wait for their adoption.
 
-use dunlin_model::host::Host;
+use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::{Kind, Level};
 use dunlin_state::State;
 
@@ -57,7 +57,9 @@ pub(super) fn restore(state: &State, found: &mut Vec<Finding>) {
             "take it over as it is with `dunlin vm adopt {}`, or all with `dunlin vm adopt --all`",
             guest.vm
         );
-        let advice: Vec<_> = guest.lacks.iter().chain([&adopt]).map(String::as_str).collect();
+        let host_back = (host.status.phase != HostPhase::Up).then(|| "bring its host back".to_owned());
+        let advice: Vec<_> =
+            host_back.iter().chain(&guest.lacks).chain([&adopt]).map(String::as_str).collect();
         say(found, Grade::Warning, "restore", &format!("vm {name}"), what, &advice.join("; then "));
     }
     let more = guests.count();

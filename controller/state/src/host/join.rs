@@ -78,12 +78,14 @@ fn readmit(draft: &mut Draft, token_sha256: &str, host: Host, ask: &Ask) -> Resu
     let identity = Identity::Host(host.metadata.uid);
     let now = draft.now();
     let holder = draft.state.trust.holders.get(&identity);
-    let is_trusted = |issued: &Issued| {
-        let authorities = draft.state.trust.authorities();
-        draft.state.level() < Level::DROPPED_AUTHORITIES
-            || authorities.iter().any(|one| one.id == issued.authority)
+    let trust = &draft.state.trust;
+    let is_dropped = |issued: &Issued| {
+        draft.state.level() >= Level::DROPPED_AUTHORITIES
+            && trust.signer().is_some()
+            && trust.authorities().iter().all(|one| one.id != issued.authority)
     };
-    let holds = |issued: &Issued, floor| issued.serial >= floor && issued.expires > now && is_trusted(issued);
+    let holds =
+        |issued: &Issued, floor| issued.serial >= floor && issued.expires > now && !is_dropped(issued);
     let is_unheard = host.status.unheard && draft.state.level() >= Level::RECORDED_SETTINGS;
     if !is_unheard
         && holder.is_some_and(|holder| holder.issued.iter().any(|issued| holds(issued, holder.floor)))

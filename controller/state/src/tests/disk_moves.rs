@@ -401,6 +401,7 @@ fn a_vm_that_may_run_keeps_its_disks() {
     let now = Timestamp(fleet.now + 60_000);
     let state = fleet.state.restored(None, now);
     let mut fleet = Fleet { index: state.index(), now: now.0, state };
+    super::restored::hear_all_hosts(&mut fleet);
     for number in [1, 2] {
         let act =
             Act::MoveDisk { disk: name("vda"), pool: Some(name("fast")), host: None, bandwidth_mib_s: 0 };

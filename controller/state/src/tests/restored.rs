@@ -18,6 +18,14 @@ fn backup() -> (State, Timestamp) {
     (fleet.state, Timestamp(fleet.now + 60_000))
 }
 
+/// Every host reports that it has no guest which is newer than the backup.
+pub(super) fn hear_all_hosts(fleet: &mut Fleet) {
+    let hosts: Vec<_> = fleet.state.hosts().map(|host| (host.metadata.uid, host.status.session)).collect();
+    for (host, session) in hosts {
+        fleet.ok(&Command::Strangers { host, session, found: Vec::new() });
+    }
+}
+
 /// Uncordons a host.
 pub(super) fn uncordon(fleet: &mut Fleet, number: u64) {
     let uid = host_id(number);
@@ -119,6 +127,9 @@ fn what_may_have_started_since_is_not_cloned() {
     let now = Timestamp(fleet.now + 60_000);
     let state = fleet.state.restored(None, now);
     let mut fleet = Fleet { index: state.index(), now: now.0, state };
+    let refused = fleet.write_refused(clone(3)).message;
+    assert!(refused.contains("it may run on host h0"), "{refused}");
+    hear_all_hosts(&mut fleet);
     let refused = fleet.write_refused(clone(3)).message;
     assert!(refused.contains("may run on a host since the backup"), "{refused}");
 }

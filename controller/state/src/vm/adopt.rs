@@ -12,12 +12,12 @@ use dunlin_model::{ErrorCode, HostId, Incarnation, Kind, Labels, Level, Metadata
 
 use super::write::warn;
 use super::{VmEvent, enter, fresh_incarnation, skip_incarnations};
-use crate::Rejected;
 use crate::admission::{self, Path, Subject};
 use crate::command::Recorded;
 use crate::disks::volume;
 use crate::draft::Draft;
 use crate::names::namespace::{self, Names};
+use crate::{Rejected, State};
 
 /// Reason of a VM that is being released.
 const RELEASING: &str = "Releasing";
@@ -29,7 +29,8 @@ pub(crate) fn adopt(
     host: HostId,
     (continues, recorded): (Option<Incarnation>, Option<&Recorded>),
 ) -> Result<(), Rejected> {
-    let behind = draft.state.vm(uid).filter(|vm| is_behind(vm, continues, recorded.is_some())).cloned();
+    let behind =
+        draft.state.vm(uid).filter(|vm| is_behind(draft.state, vm, continues, recorded.is_some())).cloned();
     if behind.is_none()
         && let Some(vm) = draft.state.vm(uid)
     {
@@ -66,6 +67,7 @@ pub(crate) fn adopt(
         metadata.labels.clone_from(&recorded.labels);
     }
     skip_incarnations(draft, uid);
+    draft.state.set_incarnation_in_backup(uid, None);
     make_known(draft, host.clone(), uid);
     // A guest that this cluster started is not adopted, but continues under a new incarnation.
     let adoption = continues.is_none().then_some(Adoption::Asked);
@@ -143,8 +145,9 @@ fn make_known(draft: &mut Draft, mut host: Host, uid: VmId) {
 
 /// Has a restored backup an older state of this VM than the guest that continues it? Not while a task or a migration works on the VM.
 /// With the host's record, the settings may be newer although the incarnation is the same.
-fn is_behind(vm: &Vm, continues: Option<Incarnation>, is_recorded: bool) -> bool {
-    continues.is_some_and(|runs| runs > vm.status.incarnation || is_recorded && runs == vm.status.incarnation)
+fn is_behind(state: &State, vm: &Vm, continues: Option<Incarnation>, is_recorded: bool) -> bool {
+    let known = state.incarnation_in_backup(vm).unwrap_or(vm.status.incarnation);
+    continues.is_some_and(|runs| runs > known || is_recorded && runs == known)
         && vm.status.phase != VmPhase::Deleting
         && vm.status.migration.is_none()
         && vm.status.task.is_none()

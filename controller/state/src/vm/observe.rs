@@ -64,6 +64,7 @@ pub(crate) fn bind(
     crate::pinning::assign(draft.state, &host, &mut vm)?;
     storage::bind_volumes(draft, &mut vm, Some(on));
     made::begin(draft.state, &mut vm);
+    draft.state.set_incarnation_in_backup(uid, draft.state.incarnation_in_backup(&vm));
     vm.status.incarnation = fresh_incarnation(draft, uid);
     vm.status.continues = None;
     vm.status.chosen = why.cloned().map(Into::into);

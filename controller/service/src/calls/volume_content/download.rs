@@ -100,6 +100,7 @@ pub(super) fn refuse_unfit(state: &State, volume: &Volume) -> Result<(), Fault> 
     if volume.status.uploading {
         return Err(Fault::new(ErrorCode::WrongState, format!("volume {name} is being uploaded")));
     }
+    state.refuse_volume_access(volume).map_err(crate::fault::rejected)?;
     let Some((vm, disk)) = writer(state, volume) else { return Ok(()) };
     let (vm, disk) = (&vm.metadata.name, &disk.name);
     let cure = match volume.spec.shareable {
