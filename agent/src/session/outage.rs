@@ -49,6 +49,7 @@ pub(super) fn remedy(refusal: &Fault) -> Option<&'static str> {
 fn remedy_for(message: &str) -> Option<&'static str> {
     let causes = [
         (RefusalCause::NewerState.problem().to_owned(), RefusalCause::NewerState),
+        (RefusalCause::NotInBackup.problem().to_owned(), RefusalCause::NotInBackup),
         (ClockAhead.to_string(), RefusalCause::ClockAhead),
         (Refusal::Expired.to_string(), RefusalCause::Expired),
         (NotOurs.to_string(), RefusalCause::OtherAuthority),

@@ -23,6 +23,8 @@ pub enum RefusalCause {
     Restored,
     /// It is a host that has followed a later state of the cluster than the controllers have.
     NewerState,
+    /// It is a host with a certificate of the cluster that the state does not have.
+    NotInBackup,
 }
 
 /// A machine that a controller has lately turned away.
@@ -54,6 +56,7 @@ impl RefusalCause {
             Self::BeforeRestore => "it is from before the restore, and goes on with the old state",
             Self::Restored => "it was restored from a backup of this cluster",
             Self::NewerState => "it has followed a newer state of the cluster than the controllers have",
+            Self::NotInBackup => "it has joined after the restored backup was taken",
         }
     }
 
@@ -73,7 +76,10 @@ impl RefusalCause {
                 "keep a rehearsal away from the hosts, or use `--new-identity` for it; after a real restore, stop the old controllers"
             }
             (Self::NewerState, _) => {
-                "the controllers were set back: unless others still run this cluster, stop them and run `dunlin restore --in-place` on one (docs/troubleshooting.md). Its VMs keep running"
+                "the controllers were set back: unless others still run this cluster, stop them and run `dunlin restore --in-place` on one, again until the host is accepted (docs/troubleshooting.md). Its VMs keep running"
+            }
+            (Self::NotInBackup, _) => {
+                "before you uncordon hosts, restart its agent with a token from `dunlin token create` in DUNLIN_TOKEN: it may run VMs that the backup places elsewhere"
             }
             (Self::Expired, Role::Controller) => "check the clocks; it renews its certificate by itself",
             (_, Role::Controller) => "replace it with `dunlin controller replace`, or remove it",

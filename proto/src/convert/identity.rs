@@ -21,5 +21,6 @@ choices!(RefusalCause {
     Copy,
     BeforeRestore,
     Restored,
-    NewerState
+    NewerState,
+    NotInBackup
 });

@@ -244,6 +244,36 @@ fn a_restore_gives_no_guest_to_a_former_project() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The VM has moved to a host that the backup lacks. That host gets its token only after a start of the VM has failed on the old one.
+#[test]
+fn a_host_that_is_readmitted_late_keeps_its_guests() -> anyhow::Result<()> {
+    let (mut all, _h1) = cluster(1)?;
+    local(&all, "vm create db --driver test --mem-mib 64 --disk empty=8 --start --wait")?.ok()?;
+    local(&all, "backup fleet.backup")?.ok()?;
+    let h2 = agent(&all, "h2", "h2", &all.ok(&["token", "create"])?, &[])?;
+    await_output(&all, "host show h2", &["Up"])?;
+    local(&all, "vm migrate db --to h2 --wait")?.ok()?;
+    eventually("h1 has removed the old disk", LIMIT, || {
+        let left = std::fs::read_dir(all.site.path("h1/volumes")).map_or(0, Iterator::count);
+        if left == 0 { Ok(()) } else { Err(format!("{left} are left")) }
+    })?;
+    let before = json(&all, "vm show db")?;
+
+    all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+    await_output(&all, "doctor", &["has joined after the restored backup was taken"])?;
+    local(&all, "host uncordon h1")?.ok()?;
+    await_output(&all, "vm show db -o json", &["\"phase\": \"Failed\""])?;
+    h2.kill()?;
+    let _h2 = agent(&all, "h2", "h2", &all.ok(&["token", "create"])?, &[])?;
+    await_output(&all, "vm list --unmanaged", &["db"])?;
+    let after = json(&all, "vm adopt db --wait")?;
+    assert_eq!(
+        [&after["status"]["host"], &after["status"]["pid"]],
+        [&before["status"]["host"], &before["status"]["pid"]]
+    );
+    Ok(())
+}
+
 /// Below level 6 the leader sends the spec of the backup. `restorer` is the program that restores it, if not this release.
 fn keeps_newer_devices(restorer: Option<PathBuf>) -> anyhow::Result<()> {
     let mut all = Controllers::found_with(1, &["--level", "5"])?;

@@ -45,7 +45,9 @@ pub(super) fn refusals(state: &State, members: &[Member], found: &mut Vec<Findin
         let (grade, check) = match refused.cause {
             RefusalCause::Copy if identity.role() == Role::Host => (Grade::Warning, "host"),
             RefusalCause::Copy => (Grade::Warning, "quorum"),
-            RefusalCause::BeforeRestore | RefusalCause::Restored => (Grade::Warning, "restore"),
+            RefusalCause::BeforeRestore | RefusalCause::Restored | RefusalCause::NotInBackup => {
+                (Grade::Warning, "restore")
+            }
             _ => continue,
         };
         let Some(about) = original(state, identity, refused.cause) else { continue };
@@ -78,6 +80,9 @@ fn original(state: &State, identity: &Identity, cause: RefusalCause) -> Option<S
         Identity::Controller(id) => {
             let known = state.cluster()?.status.controllers.iter().find(|known| known.id == *id)?;
             Some(format!("controller {id} at {}", known.endpoint))
+        }
+        Identity::Host(uid) if cause == RefusalCause::NotInBackup => {
+            state.host(*uid).is_none().then(|| format!("host {uid}"))
         }
         Identity::Host(uid) => {
             let host = state.host(*uid)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host::HostStatus;
 use dunlin_model::refusal::RefusalCause;
-use dunlin_model::{ErrorCode, Fault, HostId, Identity, Invalid, Level, Revision};
+use dunlin_model::{ErrorCode, Fault, HostId, Identity, Incarnation, Invalid, Level, Revision};
 use dunlin_state::{Command, Stamp, State};
 
 use crate::caller::Peer;
@@ -84,6 +84,9 @@ pub async fn open(
     // A host that has just joined may be missing in this controller's copy.
     let view = node.replica.linearizable().await.map_err(|_| elsewhere())?;
     let host = identify(&view, &hello, &peer)?;
+    if view.host(host).is_none() {
+        return Err(unknown_host(node, &view, &hello, host));
+    }
     let capabilities = hello.capabilities.clone()?;
     if hello.level < view.level() {
         node.keys.refusals.note(Some(peer.identity), capabilities.address, RefusalCause::OldRelease);
@@ -190,6 +193,19 @@ fn set_back(current: Revision, required: Revision) -> Fault {
     Fault::new(code, format!("this host is refused: {}", RefusalCause::NewerState.problem()))
 }
 
+/// The refusal of a host whose certificate is valid, and that the state does not have.
+fn unknown_host(node: &Node, state: &State, hello: &Hello, host: HostId) -> Fault {
+    let message = match (&hello.capabilities, state.restored_at() > Incarnation::default()) {
+        (Ok(capabilities), true) => {
+            let cause = RefusalCause::NotInBackup;
+            node.keys.refusals.note(Some(Identity::Host(host)), capabilities.address.clone(), cause);
+            format!("host {host} is unknown: {}", cause.problem())
+        }
+        _ => format!("no host {host} has joined, or it was removed"),
+    };
+    Fault::new(ErrorCode::Unauthenticated, message)
+}
+
 fn identify(state: &State, hello: &Hello, peer: &Peer) -> Result<HostId, Fault> {
     let unauthenticated = |message: String| Fault::new(ErrorCode::Unauthenticated, message);
     let cluster = state.cluster().map(|cluster| cluster.metadata.uid.to_string());
@@ -206,10 +222,7 @@ fn identify(state: &State, hello: &Hello, peer: &Peer) -> Result<HostId, Fault> 
     if !state.trust().admits(&peer.identity, peer.serial) {
         return Err(unauthenticated(format!("the certificate of host {host} was revoked")));
     }
-    match state.host(host) {
-        Some(_) => Ok(host),
-        None => Err(unauthenticated(format!("no host {host} has joined, or it was removed"))),
-    }
+    Ok(host)
 }
 
 /// Writes the session to the log, under the next number.
