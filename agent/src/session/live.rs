@@ -152,6 +152,10 @@ impl Agent {
             return;
         }
         take_in(&self.host, self.identity.host, set);
+        if followed.is_restored_before(self.host.vms.generation()) {
+            // Newer guests cannot be adopted until they are described.
+            self.host.unmanaged_changed.notify_one();
+        }
     }
 
     /// Renews the certificate when it is time, over the open connection, while the session goes on: the next connection uses the new one.
