@@ -295,10 +295,23 @@ pub(super) async fn rotate(node: &Node, caller: &Caller, drop: &str) -> Result<A
         line.end(rotated.as_ref().map_or_else(|fault| fault.code.as_str(), |()| "ok")).await;
         rotated?;
     } else {
+        refuse_unknown_authority(&node.replica.read(), drop)?;
         let command = Command::Trust(TrustChange::Drop { authority: drop.to_owned(), force: true });
         commit::carried_out(node, entry, &command).await?;
     }
     Ok(shown(node, &node.replica.read()))
+}
+
+/// An ID that is unknown while an old authority is still trusted is a typing error. Otherwise the request may be a repetition.
+fn refuse_unknown_authority(state: &State, id: &str) -> Result<(), Fault> {
+    let authorities = state.trust().authorities();
+    match authorities {
+        [old, _, ..] if authorities.iter().all(|known| known.id != id) => Err(Fault::new(
+            ErrorCode::NotFound,
+            format!("no authority has the ID {id:?}; the old one is {}", old.id),
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn shown(node: &Node, state: &State) -> Authorities {
