@@ -308,6 +308,8 @@ async fn renewal_and_rotation_interrupt_nobody() {
     assert_eq!(known.authorities.len(), 2);
     let again = cluster.identities(leader).rotate(v1::RotateRequest::default()).await;
     assert_eq!(code(again).0, ErrorCode::WrongState);
+    let mistyped = cluster.identities(leader).rotate(v1::RotateRequest { drop: "0123".to_owned() }).await;
+    assert_eq!(code(mistyped).0, ErrorCode::NotFound);
     let of_old = || trust().users(&old, clock::now()).map(ToString::to_string).collect::<Vec<_>>();
     eventually("the controllers have renewed", || of_old() == [format!("host/{}", agent.host)]).await;
     // The agent is told over its session. A client that knows only the old authority can still connect.
