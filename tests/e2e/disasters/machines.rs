@@ -132,6 +132,8 @@ fn hosts_do_not_follow_controllers_that_were_set_back() -> anyhow::Result<()> {
     runbook.ok(&all, "restore --in-place")?;
     restart(&mut all, 1)?;
     await_output(&all, "vm list --unmanaged", &["db"])?;
+    await_output(&all, "doctor", &["is missing from the restored backup"])?;
+    runbook.ok(&all, "doctor")?;
     runbook.ok(&all, "vm adopt --all")?;
     runbook.ok(&all, "host uncordon")?;
     assert_eq!(json(&all, "vm show db")?["status"]["pid"], before["status"]["pid"]);

@@ -87,6 +87,7 @@ fn a_scheduled_backup_is_restored_under_newer_guests() -> anyhow::Result<()> {
     await_output(&all, "doctor", &["has another certificate authority", "one token serves all hosts"])?;
     ensure!(runbook.step(&all, "doctor")?.stdout.contains("image base: no controller has its data"));
     local(&all, "image import base disk.raw")?.ok()?;
+    ensure!(local(&all, "vm adopt --all")?.stderr.contains("host h1 has not reported its guests yet"));
     let token = runbook.ok(&all, "token create")?;
     h1.kill()?;
     let _h1 = agent(&all, "h1", "h1", &token, &[])?;

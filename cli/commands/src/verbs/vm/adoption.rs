@@ -92,6 +92,12 @@ async fn adopt_all(session: &Session, wait: WaitArgs) -> Result<(), Failure> {
         Object::Host(host) => Some(host),
         _ => None,
     });
+    for host in hosts.clone().filter(|host| host.status.unheard) {
+        let name = &host.metadata.name;
+        output::remark(&format!(
+            "note: host {name} has not reported its guests yet; repeat this when it has"
+        ));
+    }
     let newer: BTreeSet<_> = hosts.flat_map(|host| &host.status.strangers).map(|guest| guest.vm).collect();
     if newer.is_empty() {
         return output::line("no guest is newer than the backup");
