@@ -200,10 +200,16 @@ pub(super) fn lacks(state: &State, seen: &ObservedVm, spec: &VmSpec, chosen: Opt
             "the volume of its disk {} is missing: run `dunlin pool recover` on its pool",
             disk.name
         )),
-        Some(volume) if volume.spec.project != *project => Some(format!(
-            "its volume {} belongs to project {}: give it to {project} with `dunlin volume transfer`",
-            volume.metadata.name, volume.spec.project
-        )),
+        Some(volume) if volume.spec.project != *project => {
+            // A volume cannot leave its VM's project alone.
+            let is_attached =
+                state.vm(seen.vm).is_some_and(|vm| volume.status.vms.contains(&vm.metadata.name));
+            let noun = if is_attached { "vm" } else { "volume" };
+            Some(format!(
+                "its volume {} belongs to project {}: give it to {project} with `dunlin {noun} transfer`",
+                volume.metadata.name, volume.spec.project
+            ))
+        }
         Some(_) => None,
     };
     let groups = spec.nics.iter().flat_map(|nic| &nic.groups);

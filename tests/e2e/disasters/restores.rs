@@ -234,6 +234,7 @@ fn a_restore_gives_no_guest_to_a_former_project() -> anyhow::Result<()> {
     }
     let removal = local(&all, "host remove h1 --force")?;
     ensure!(removal.stderr.contains("dunlin vm transfer moved --to lab"), "{removal:?}");
+    ensure!(local(&all, "vm adopt moved")?.stderr.contains("`dunlin vm transfer`"));
     run(&all, &["vm transfer moved --to lab"])?;
     await_output(&all, "vm list --unmanaged -o wide", &["PROJECT", "lab", "shop"])?;
     ensure!(local(&all, "vm adopt first")?.stderr.contains("an earlier one of that name"));
