@@ -1,7 +1,7 @@
 //! Tests that a restored cluster leaves a guest alone whose settings have changed since the backup.
 
 use dunlin_model::desired::{Assignment, Role};
-use dunlin_model::observed::ObservedVm;
+use dunlin_model::observed::{ObservedVm, Process};
 use dunlin_model::vm::{OUTLIVED, Power, SavedState, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Incarnation, Labels, Timestamp};
 use dunlin_state::command::Recorded;
@@ -105,4 +105,18 @@ fn a_host_that_has_reported_holds_back_only_its_newer_guests_while_it_is_down() 
     assert_eq!(objection(0), None);
     let (reason, message) = objection(1).unwrap();
     assert!(reason == OUTLIVED && message.contains("dunlin host remove h0 --force"), "{reason}: {message}");
+}
+
+/// The guest was handed over to h1 just before the controllers were lost.
+#[test]
+fn a_sent_guest_is_not_adopted_while_its_destination_is_away() {
+    let mut fleet = restored();
+    let sent = ObservedVm { process: Process::Outgoing, ..runs(0, 2) };
+    fleet.reconnect(0, vec![sent.clone()]);
+    fleet.reconnect(1, vec![runs(0, 3)]);
+    fleet.reconnect(2, Vec::new());
+    let session = fleet.state.host(host(1)).unwrap().status.session;
+    fleet.ok(&Command::CloseSession { host: host(1), session, message: String::new() });
+    let why = crate::adoption_objection(&fleet.state, &fleet.observed, host(0), &sent, None).unwrap();
+    assert!(why.starts_with("it may run on host h1, which has reported it too"), "{why}");
 }

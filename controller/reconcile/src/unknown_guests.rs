@@ -119,23 +119,29 @@ fn may_run(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, Strin
     if let Some(host) = reporter.or_else(|| state.outlived_on(vm)) {
         return Some((OUTLIVED.to_owned(), outlived_message(vm, host)));
     }
-    Some(("Unheard".to_owned(), unheard_host(state, observed).filter(|_| state.is_unconfirmed(vm))?))
+    Some((
+        "Unheard".to_owned(),
+        unheard_host(state, observed, vm.metadata.uid).filter(|_| state.is_unconfirmed(vm))?,
+    ))
 }
 
-/// Names a host that may run any VM of the backup, since it has not reported its guests and is not known to be off.
-fn unheard_host(state: &State, observed: &Observed) -> Option<String> {
-    let unheard = |host: &&Host| {
-        let status = &host.status;
-        // Only from that level on does the state know of which VMs a host that is down has a newer state.
-        let has_reported = state.level() >= Level::STRANGERS && status.session > 0 && !status.unheard;
-        !has_reported
-            && observed.sight(state, host.metadata.uid).view().is_none()
-            && status.lease.powered_off.is_none()
+/// Names a host that may run the VM, and is neither connected nor known to be off: it has not reported its guests, or this one was among them.
+fn unheard_host(state: &State, observed: &Observed, vm: VmId) -> Option<String> {
+    let is_away = |host: &&Host| {
+        observed.sight(state, host.metadata.uid).view().is_none() && host.status.lease.powered_off.is_none()
     };
-    let host = &state.hosts().find(unheard)?.metadata.name;
-    Some(format!(
-        "it may run on host {host}, which has not connected since a backup was restored. If that host is off: dunlin host confirm-off {host}. If it is gone for good: dunlin host remove {host} --force"
-    ))
+    state.hosts().filter(is_away).find_map(|Host { metadata, status, .. }| {
+        // Only from that level on does the state keep what hosts have reported.
+        let why = if state.level() < Level::STRANGERS || status.session == 0 || status.unheard {
+            "has not connected since a backup was restored"
+        } else {
+            status.strangers.iter().any(|guest| guest.vm == vm).then_some("has reported it too, and is not connected")?
+        };
+        let host = &metadata.name;
+        Some(format!(
+            "it may run on host {host}, which {why}. If that host is off: dunlin host confirm-off {host}. If it is gone for good: dunlin host remove {host} --force"
+        ))
+    })
 }
 
 /// The host with the newest state of a VM that is newer than the backup. A host that the VM has left may still have an older one.
@@ -175,7 +181,7 @@ pub fn adoption_objection(
         Some(newest) => Some(format!("host {} has a newer state of it", newest.metadata.name)),
         None if is_active(seen) => lacking(),
         None if observed.reporters(seen.vm).any(runs_it) => Some("it runs on another host".to_owned()),
-        None => unheard_host(state, observed).or_else(lacking),
+        None => unheard_host(state, observed, seen.vm).or_else(lacking),
     }
 }
 
