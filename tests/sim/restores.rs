@@ -61,7 +61,11 @@ impl World {
     pub(crate) async fn restore(&mut self, source: Source) {
         let (state, outcome) = match source {
             Source::Backup(state) => (*state, "backup restored"),
-            Source::Survivor(c) => (self.controllers[c].replayed(&self.log), "survivor promoted"),
+            Source::Survivor(c) => match self.controllers[c].replayed(&self.log) {
+                // It has lost its data since it was chosen.
+                empty if empty.index() == 0 => (self.whole_log.clone(), "backup restored"),
+                state => (state, "survivor promoted"),
+            },
         };
         self.lose_controllers().await;
         let guests = self.agreed_guests(&state);

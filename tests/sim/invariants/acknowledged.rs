@@ -40,10 +40,21 @@ impl World {
                     |write: &Write| matches!(write, Write::DeleteVm { uid: deleted } if deleted == uid);
                 state.vm(*uid).is_some() || self.requests.iter().any(|request| doomed(&request.write))
             }
-            Write::DeleteVm { uid } => state.vm(*uid).is_none_or(|vm| vm.status.phase == VmPhase::Deleting),
+            Write::DeleteVm { uid } => {
+                state.vm(*uid).is_none_or(|vm| vm.status.phase == VmPhase::Deleting)
+                    || self.is_adopted_after_deletion(*uid)
+            }
             Write::CreateTask { uid, .. } => state.task(*uid).is_some(),
             Write::CreateMigration { uid, .. } => state.migration(*uid).is_some(),
             _ => true,
         }
+    }
+
+    /// A host that was set back to a snapshot can offer a deleted VM for adoption.
+    fn is_adopted_after_deletion(&self, vm: dunlin_model::VmId) -> bool {
+        let mut commands = self.log.iter().map(|entry| &entry.command);
+        let adopts = |write: &Write| matches!(write.inner(), Write::AdoptVm { uid, .. } if *uid == vm);
+        commands.any(|command| matches!(command, Command::ForgetVm { vm: uid } if *uid == vm))
+            && commands.any(|command| matches!(command, Command::Write { write, .. } if adopts(write)))
     }
 }
