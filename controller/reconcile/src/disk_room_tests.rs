@@ -49,7 +49,7 @@ fn migrate(fleet: &mut Fleet, number: u64) -> MigrationId {
     migrate_to(fleet, number, None)
 }
 
-fn migrate_to(fleet: &mut Fleet, number: u64, to: Option<&str>) -> MigrationId {
+pub(super) fn migrate_to(fleet: &mut Fleet, number: u64, to: Option<&str>) -> MigrationId {
     let uid = MigrationId(Uuid::from_u128(u128::from(number) + 1));
     let (name, vm_name) = (format!("m{number}").parse().unwrap(), format!("v{number}").parse().unwrap());
     let (cause, limits) = (MigrationCause::User, MigrationLimits::default());

@@ -6,13 +6,14 @@ mod switching;
 use dunlin_model::host::HostPhase;
 use dunlin_model::migration::{Migration, MigrationFigures, MigrationOutcome, MigrationPhase};
 use dunlin_model::observed::{ObservedVm, Process, ReceiveState, SendProgress, SendState};
-use dunlin_model::vm::{Power, Vm, VmPhase};
+use dunlin_model::vm::{OUTLIVED, Power, Vm, VmPhase};
 use dunlin_model::{HostId, Level, MigrationId, Timestamp};
 use dunlin_state::migration::handed_over;
 use dunlin_state::{Command, MigrationEvent, State};
 
 use super::observed::{Observed, Sight, has_process};
 use super::task::HOST_DOWN_MAX_MS;
+use super::unknown_guests::is_newer_than_backup;
 
 /// How long a destination may take until it listens, ms. It makes disks and starts a process. One that may have to fetch
 /// an image, which can be a whole DVD, has as long as the copy has.
@@ -115,7 +116,12 @@ impl<'a> Moment<'a> {
         if !self.migration.status.offline && (!self.runs() || self.vm.spec.power == Power::Stopped) {
             return Some(("VmGone", format!("the VM is {} now", self.vm.status.phase)));
         }
-        None
+        self.is_outlived().then(|| (OUTLIVED, "its guest is newer than the restored backup".to_owned()))
+    }
+
+    /// The source gets no orders for such a guest, and it cannot be adopted until the migration has ended.
+    fn is_outlived(&self) -> bool {
+        self.source().vm(self.vm.metadata.uid).is_some_and(|seen| is_newer_than_backup(self.state, seen))
     }
 
     /// Why the migration is aborted if its source is Down: it sends nothing, and nobody knows when it will be back.
@@ -308,7 +314,7 @@ impl<'a> Moment<'a> {
             let left = back && seen.is_some_and(has_process);
             return if left { None } else { cleaned(if back { stays } else { MigrationOutcome::Gone }) };
         }
-        if self.source_stays_away() {
+        if self.source_stays_away() || self.is_outlived() {
             // When the source is back, it is told the same as without the migration: to run its guest, or to end it.
             return cleaned(stays);
         }

@@ -5,7 +5,7 @@ use dunlin_model::observed::{ObservedVm, Process};
 use dunlin_model::vm::{OUTLIVED, Power, SavedState, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Incarnation, Labels, Timestamp};
 use dunlin_state::command::Recorded;
-use dunlin_state::{Command, Stamp, Write, apply};
+use dunlin_state::{Command, Seen, Stamp, Write, apply};
 
 use crate::balance_tests::{Fleet, host, runs, vm};
 use crate::desired_set;
@@ -119,4 +119,30 @@ fn a_sent_guest_is_not_adopted_while_its_destination_is_away() {
     fleet.ok(&Command::CloseSession { host: host(1), session, message: String::new() });
     let why = crate::adoption_objection(&fleet.state, &fleet.observed, host(0), &sent, None).unwrap();
     assert!(why.starts_with("it may run on host h1, which has reported it too"), "{why}");
+}
+
+/// v0 had left h0 after the backup, and was on its way back when it died.
+#[test]
+fn an_incoming_copy_from_before_the_restore_is_no_guest() {
+    let mut fleet = restored();
+    fleet.reconnect(0, vec![ObservedVm { process: Process::Incoming, ..runs(0, 3) }]);
+    let mut commands = Vec::new();
+    crate::vm::step(&fleet.state, &fleet.observed, &[vm(0)].into(), &mut commands);
+    let has_died = |command: &Command| matches!(command, Command::Observe { vm: uid, seen: Seen::Died { .. }, .. } if *uid == vm(0));
+    assert!(commands.iter().any(has_died), "{commands:?}");
+}
+
+#[test]
+fn a_migration_of_a_guest_that_turns_out_to_be_newer_ends() {
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    fleet.restore();
+    let migration = crate::disk_room_tests::migrate_to(&mut fleet, 0, None);
+    fleet.reconnect(0, vec![runs(0, 3)]);
+    for _ in ["abort", "clean up"] {
+        let mut commands = Vec::new();
+        crate::migration::step(&fleet.state, &fleet.observed, Timestamp(fleet.now), &mut commands);
+        commands.iter().for_each(|command| fleet.ok(command));
+    }
+    let status = &fleet.state.migration(migration).unwrap().status;
+    assert!(status.phase.is_terminal() && status.reason == OUTLIVED, "{status:?}");
 }

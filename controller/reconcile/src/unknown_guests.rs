@@ -28,6 +28,11 @@ pub fn is_newer_than_backup(state: &State, seen: &ObservedVm) -> bool {
     (was_started || was_changed) && vm.status.phase != VmPhase::Deleting
 }
 
+/// Is this the incoming copy of a migration that a restored cluster does not know? Nobody will ever tell it to run.
+pub(super) fn is_abandoned_copy(state: &State, seen: &ObservedVm) -> bool {
+    seen.incarnation < state.restored_at() && only_received(seen)
+}
+
 /// Is this only the incoming copy of a migration that never ran? Then its source has everything.
 fn only_received(seen: &ObservedVm) -> bool {
     match &seen.process {

@@ -11,7 +11,7 @@ use dunlin_state::command::FirmwareCopied;
 use dunlin_state::{Command, Seen, State};
 
 use super::observed::{HostView, Observed, Sight, has_process};
-use super::unknown_guests::is_newer_than_backup;
+use super::unknown_guests::{is_abandoned_copy, is_newer_than_backup};
 use super::volume_names;
 
 /// Checks these VMs.
@@ -84,7 +84,7 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
         commands.push(Command::Observe { vm: uid, host, incarnation, seen });
     };
     let Some(seen) = reported.filter(|seen| is_current(vm, seen)) else {
-        if !reported.is_some_and(has_process) {
+        if reported.is_none_or(|seen| !has_process(seen) || is_abandoned_copy(state, seen)) {
             nothing(state, view, vm).into_iter().for_each(say);
         }
         return;
