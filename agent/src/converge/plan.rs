@@ -156,6 +156,7 @@ fn empty(guest: Option<&Guest>, after: Step) -> Step {
 fn live(record: &Record, desired: &Assignment, guest: Option<&Guest>) -> Step {
     match guest {
         Some(guest) if guest.incarnation < desired.incarnation => lower(record, desired, guest),
+        Some(guest) if is_sent_before_restore(record, desired, guest) => Step::Destroy,
         Some(guest) => match &desired.role {
             Role::Run { power, received, .. } => run(record, desired, guest, *power, *received),
             Role::Receive { migration, .. } => receive(record, guest, *migration),
@@ -173,6 +174,22 @@ fn live(record: &Record, desired: &Assignment, guest: Option<&Guest>) -> Step {
         },
         None => no_process(record, desired),
     }
+}
+
+/// Was the guest sent away in a migration that the restored cluster does not know? It may have run at its destination and changed its
+/// disks, so it must never resume here, and no order would ever end it.
+fn is_sent_before_restore(record: &Record, desired: &Assignment, guest: &Guest) -> bool {
+    let is_sent = guest.run == Run::Outgoing && matches!(guest.send, Some(Send::Sent(_) | Send::Holding(_)));
+    let is_from_backup = desired.settings.is_some_and(|settings| desired.incarnation < settings.restored_at);
+    let is_unknown = match desired.role {
+        // A hand-back in the backup is over if the process has its incarnation.
+        Role::Run { .. } => desired.continues.is_none() || record.ran == Some(desired.incarnation),
+        Role::Send { migration, .. } => {
+            !record.sending.as_ref().is_some_and(|sending| sending.migration == migration && sending.begun)
+        }
+        _ => false,
+    };
+    is_sent && is_from_backup && is_unknown
 }
 
 /// The next step for a process of a lower incarnation: it continues if the assignment says so, and is destroyed otherwise.

@@ -1,3 +1,4 @@
+use dunlin_model::desired::SettingsVersion;
 use dunlin_model::migration::{Endpoint, MigrationFigures, MigrationLimits};
 use dunlin_model::observed::SendProgress;
 use dunlin_model::vm::VmSpec;
@@ -402,4 +403,19 @@ fn disks_in_pools_are_reported() {
     assert!(!has_volumes(&record));
     record.pooled.insert("/srv/vms/volumes/1/vda.qcow2".into());
     assert!(has_volumes(&record));
+}
+
+#[test]
+fn a_guest_that_was_sent_away_before_a_restore_is_destroyed() {
+    let step = |role, restored_at, guest: &Guest| {
+        let settings = SettingsVersion { restored_at: Incarnation(restored_at), digest: 0, project: None };
+        let desired = Assignment { settings: Some(settings), ..assign(role, None) };
+        plan(&record_of(&desired, None, true), Some(&desired), Some(guest))
+    };
+    let sent = guest(5, Run::Outgoing, Some(Send::Sent(MigrationFigures::default())));
+    let waiting = guest(5, Run::Outgoing, Some(Send::AtSwitchover(SendProgress::default())));
+    let run = || run_as(Power::Running, false);
+    assert_eq!([step(run(), 100, &sent), step(run(), 0, &sent)], [Step::Destroy, Step::Rest]);
+    assert_eq!(step(run(), 100, &waiting), Step::CallOff);
+    assert_eq!(step(send_to(SendStep::Switch), 100, &sent), Step::Rest);
 }

@@ -2,10 +2,10 @@
 //!
 //! Only the leader knows what runs on the hosts, from their reports, so it answers all of this.
 
-use dunlin_model::observed::{ObservedVm, Unmanaged};
+use dunlin_model::observed::{ObservedVm, Process, SendState, Unmanaged};
 use dunlin_model::rights::Verb;
 use dunlin_model::task::Act;
-use dunlin_model::vm::{Adoption, SavedState, VmPhase, VmSpec};
+use dunlin_model::vm::{Adoption, Power, SavedState, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Fault, HostId, Invalid, Kind, Level, Name, VolumeId};
 use dunlin_reconcile::{
     Observed, adoption_objection, is_newer_than_backup, newest_host, unknown_guests, unknown_user, unmanaged,
@@ -170,11 +170,19 @@ fn adopted(
     let Some(mut spec) = guest.spec.clone() else {
         return Err(wrong(format!("cannot be adopted: {}", guest.problem)));
     };
+    if newer.is_some_and(is_sent_away) {
+        spec.power = Power::Stopped;
+    }
     if let Some(project) = project {
         spec.project = project;
     }
     let called = if rename.is_empty() { &guest.name } else { rename };
     Ok(Write::AdoptVm { uid: guest.vm, name: name("rename", called)?, spec, host, continues, recorded })
+}
+
+/// Has the guest's memory gone to another host? It may have run there and changed its disks, so it must not resume here.
+fn is_sent_away(seen: &ObservedVm) -> bool {
+    seen.process == Process::Outgoing && !matches!(seen.send, Some((_, SendState::AtSwitchover(_))))
 }
 
 fn name(field: &str, text: &str) -> Result<Name, Invalid> {
