@@ -110,7 +110,8 @@ fn a_host_that_has_reported_holds_back_only_its_newer_guests_while_it_is_down() 
 /// The guest was handed over to h1 just before the controllers were lost.
 #[test]
 fn a_sent_guest_is_not_adopted_while_its_destination_is_away() {
-    let mut fleet = restored();
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    fleet.restore();
     let sent = ObservedVm { process: Process::Outgoing, ..runs(0, 2) };
     fleet.reconnect(0, vec![sent.clone()]);
     fleet.reconnect(1, vec![runs(0, 3)]);
@@ -124,7 +125,8 @@ fn a_sent_guest_is_not_adopted_while_its_destination_is_away() {
 /// v0 had left h0 after the backup, and was on its way back when it died.
 #[test]
 fn an_incoming_copy_from_before_the_restore_is_no_guest() {
-    let mut fleet = restored();
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    fleet.restore();
     fleet.reconnect(0, vec![ObservedVm { process: Process::Incoming, ..runs(0, 3) }]);
     let mut commands = Vec::new();
     crate::vm::step(&fleet.state, &fleet.observed, &[vm(0)].into(), &mut commands);
