@@ -19,13 +19,14 @@
 //!   Discard      | drop files  | destroy    | destroy        | destroy  | destroy  | destroy        | forget
 //!   (not named)  | rest        | rest       | rest           | rest     | rest     | rest           | rest
 //! ```
+//! A guest that was sent away in a migration which a restored cluster does not know is destroyed.
 
 use dunlin_drivers::hypervisor::{Guest, Run, Send};
 use dunlin_model::desired::{Assignment, Role, SendStep};
 use dunlin_model::observed::EndCause;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Power, VmSpec};
-use dunlin_model::{Incarnation, MigrationId};
+use dunlin_model::{Incarnation, MigrationId, Revision};
 
 use super::halted::{self, Retry};
 use crate::device_change::{self, Change};
@@ -180,7 +181,8 @@ fn live(record: &Record, desired: &Assignment, guest: Option<&Guest>) -> Step {
 /// disks, so it must never resume here, and no order would ever end it.
 fn is_sent_before_restore(record: &Record, desired: &Assignment, guest: &Guest) -> bool {
     let is_sent = guest.run == Run::Outgoing && matches!(guest.send, Some(Send::Sent(_) | Send::Holding(_)));
-    let is_from_backup = desired.settings.is_some_and(|settings| desired.incarnation < settings.restored_at);
+    // A restore skips as many incarnations as revisions.
+    let is_from_backup = Revision(desired.incarnation.0).is_restored_before(record.generation);
     let is_unknown = match desired.role {
         // A hand-back in the backup is over if the process has its incarnation.
         Role::Run { .. } => desired.continues.is_none() || record.ran == Some(desired.incarnation),

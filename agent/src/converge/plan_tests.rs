@@ -1,4 +1,3 @@
-use dunlin_model::desired::SettingsVersion;
 use dunlin_model::migration::{Endpoint, MigrationFigures, MigrationLimits};
 use dunlin_model::observed::SendProgress;
 use dunlin_model::vm::VmSpec;
@@ -407,15 +406,16 @@ fn disks_in_pools_are_reported() {
 
 #[test]
 fn a_guest_that_was_sent_away_before_a_restore_is_destroyed() {
-    let step = |role, restored_at, guest: &Guest| {
-        let settings = SettingsVersion { restored_at: Incarnation(restored_at), digest: 0, project: None };
-        let desired = Assignment { settings: Some(settings), ..assign(role, None) };
-        plan(&record_of(&desired, None, true), Some(&desired), Some(guest))
+    const RESTORED: u64 = 1_000_000_000_000;
+    let step = |role, generation, guest: &Guest| {
+        let desired = assign(role, None);
+        let record = Record { generation: Revision(generation), ..record_of(&desired, None, true) };
+        plan(&record, Some(&desired), Some(guest))
     };
     let sent = guest(5, Run::Outgoing, Some(Send::Sent(MigrationFigures::default())));
     let waiting = guest(5, Run::Outgoing, Some(Send::AtSwitchover(SendProgress::default())));
     let run = || run_as(Power::Running, false);
-    assert_eq!([step(run(), 100, &sent), step(run(), 0, &sent)], [Step::Destroy, Step::Rest]);
-    assert_eq!(step(run(), 100, &waiting), Step::CallOff);
-    assert_eq!(step(send_to(SendStep::Switch), 100, &sent), Step::Rest);
+    assert_eq!([step(run(), RESTORED, &sent), step(run(), 100, &sent)], [Step::Destroy, Step::Rest]);
+    assert_eq!(step(run(), RESTORED, &waiting), Step::CallOff);
+    assert_eq!(step(send_to(SendStep::Switch), RESTORED, &sent), Step::Rest);
 }
