@@ -120,6 +120,7 @@ pub(crate) struct Identity {
     pub(crate) keys: Arc<Keys>,
     pub(crate) cluster: ClusterId,
     pub(crate) controllers: Vec<String>,
+    pub(crate) has_rejoined: bool,
     used_token: String,
 }
 
@@ -132,6 +133,9 @@ struct OnDisk {
     /// SHA-256 of the token that it joined with, hex. A unit file may go on giving that token at every start.
     #[serde(default)]
     used_token: String,
+    /// It had already joined this cluster when it used that token.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_rejoined: bool,
 }
 
 /// Locks a data folder against other agents.
@@ -167,7 +171,8 @@ pub(crate) async fn enrol(config: &Config) -> Result<Identity, IdentityError> {
         None => {
             let host = HostId(uuid::Uuid::new_v4());
             let (cluster, controllers, used_token) = (None, Vec::new(), String::new());
-            let new = OnDisk { version: VERSION, host, cluster, controllers, used_token };
+            let new =
+                OnDisk { version: VERSION, host, cluster, controllers, used_token, has_rejoined: false };
             write(&path, &new)?;
             new
         }
@@ -195,12 +200,12 @@ pub(crate) async fn enrol(config: &Config) -> Result<Identity, IdentityError> {
         (Some(_), None, None) => return Err(IdentityError::NoKeys { path: config.data_dir.clone() }),
         (None, None, _) => return Err(IdentityError::NoToken),
     };
-    let OnDisk { host, cluster, controllers, used_token, .. } = known;
+    let OnDisk { host, cluster, controllers, used_token, has_rejoined, .. } = known;
     let cluster = cluster.ok_or(IdentityError::NoToken)?;
     let keys = Keys::open(&config.data_dir)?;
     let keys = keys.ok_or_else(|| IdentityError::NoKeys { path: config.data_dir.clone() })?;
     keys::joined(&config.data_dir);
-    Ok(Identity { path, host, keys, cluster, controllers, used_token })
+    Ok(Identity { path, host, keys, cluster, controllers, has_rejoined, used_token })
 }
 
 /// Tells the first controller that listens that this machine is a copy, so that `doctor` names it.
@@ -262,6 +267,7 @@ impl Identity {
             cluster: Some(self.cluster),
             controllers: self.controllers.clone(),
             used_token: self.used_token.clone(),
+            has_rejoined: self.has_rejoined,
         };
         write(&self.path, &on_disk)
     }
@@ -363,7 +369,8 @@ fn accept(
     let cluster = answer.cluster_uid.parse::<ClusterId>().map_err(|e| IdentityError::Join(e.into()))?;
     let shown = keys::shown(key, answer.certificate, answer.issued_ms, answer.expires_ms);
     keys::keep(&config.data_dir, &shown, &answer.authorities)?;
-    Ok(OnDisk { cluster: Some(cluster), controllers: answer.controllers, ..own })
+    let has_rejoined = own.cluster == Some(cluster);
+    Ok(OnDisk { cluster: Some(cluster), controllers: answer.controllers, has_rejoined, ..own })
 }
 
 #[cfg(test)]

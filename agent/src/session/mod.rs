@@ -321,6 +321,7 @@ impl Agent {
             last_session: self.last_session.unwrap_or(0),
             assignments_digest: self.assigned.digest(),
             required_revision: self.required_revision.after(self.host.vms.generation()).0,
+            has_rejoined: self.identity.has_rejoined,
         }
     }
 }

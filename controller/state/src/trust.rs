@@ -85,6 +85,12 @@ impl Trust {
         self.holders.contains_key(identity)
     }
 
+    /// Were its certificates ever revoked, or was it removed?
+    #[must_use]
+    pub fn was_revoked(&self, identity: &Identity) -> bool {
+        self.holders.get(identity).is_some_and(|holder| holder.floor > 0)
+    }
+
     /// Is a certificate with this serial number accepted? It is unless it was revoked.
     #[must_use]
     pub fn admits(&self, identity: &Identity, serial: u64) -> bool {

@@ -97,21 +97,13 @@ fn hosts_do_not_follow_controllers_that_were_set_back() -> anyhow::Result<()> {
     copy(&all.site.path("c1"), &all.site.path("snapshot"))?;
     restart(&mut all, 1)?;
     all.wait_answering()?;
-    let write = |all: &Controllers, from: u64, to: u64| {
-        (from..to).try_for_each(|number| all.ok(&["project", "create", &format!("p{number}")]).map(drop))
-    };
-    write(&all, 0, 5)?;
+    create_projects(&all, 0..5)?;
     local(&all, "vm create db --driver test --mem-mib 64 --disk empty=8 --start --wait")?.ok()?;
     let before = json(&all, "vm show db")?;
     h1.kill()?;
-    all.kill(1)?;
-    std::fs::remove_dir_all(all.site.path("c1/raft"))?;
-    copy(&all.site.path("snapshot"), &all.site.path("c1"))?;
-    restart(&mut all, 1)?;
-    all.wait_answering()?;
+    set_back(&mut all)?;
     wait_host(&all, "Down")?;
-    write(&all, 5, 35)?;
-    let revision = |object: &serde_json::Value| object["metadata"]["revision"].as_u64();
+    create_projects(&all, 5..35)?;
     ensure!(revision(&json(&all, "project show p34")?) > revision(&before));
 
     let h1 = agent(&all, "h1", "h1", "", &[])?;
@@ -138,4 +130,47 @@ fn hosts_do_not_follow_controllers_that_were_set_back() -> anyhow::Result<()> {
     runbook.ok(&all, "host uncordon")?;
     assert_eq!(json(&all, "vm show db")?["status"]["pid"], before["status"]["pid"]);
     runbook.end()
+}
+
+#[test]
+fn no_token_admits_a_host_that_joined_after_the_snapshot() -> anyhow::Result<()> {
+    let mut all = Controllers::found_with(1, &[])?;
+    all.kill(1)?;
+    copy(&all.site.path("c1"), &all.site.path("snapshot"))?;
+    restart(&mut all, 1)?;
+    all.wait_answering()?;
+    let h1 = agent(&all, "h1", "h1", &all.ok(&["token", "create"])?, &[])?;
+    wait_host(&all, "Up")?;
+    local(&all, "vm create db --driver test --mem-mib 64 --disk empty=8 --start --wait")?.ok()?;
+    let before = json(&all, "vm show db")?;
+    h1.kill()?;
+    set_back(&mut all)?;
+    create_projects(&all, 0..30)?;
+    ensure!(revision(&json(&all, "project show p29")?) > revision(&before));
+
+    let _h1 = agent(&all, "h1", "h1", &all.ok(&["token", "create"])?, &[])?;
+    await_output(&all, "doctor", &["has followed a newer state"])?;
+    all.kill(1)?;
+    Runbook::of("All controllers were set back")?.ok(&all, "restore --in-place")?;
+    restart(&mut all, 1)?;
+    await_output(&all, "vm list --unmanaged", &["db"])?;
+    assert_eq!(json(&all, "vm adopt db --wait")?["status"]["pid"], before["status"]["pid"]);
+    Ok(())
+}
+
+/// Starts the only controller with the data in the folder `snapshot`.
+fn set_back(all: &mut Controllers) -> anyhow::Result<()> {
+    all.kill(1)?;
+    std::fs::remove_dir_all(all.site.path("c1/raft"))?;
+    copy(&all.site.path("snapshot"), &all.site.path("c1"))?;
+    restart(all, 1)?;
+    all.wait_answering()
+}
+
+fn create_projects(all: &Controllers, mut numbers: std::ops::Range<u64>) -> anyhow::Result<()> {
+    numbers.try_for_each(|number| all.ok(&["project", "create", &format!("p{number}")]).map(drop))
+}
+
+fn revision(object: &serde_json::Value) -> Option<u64> {
+    object["metadata"]["revision"].as_u64()
 }

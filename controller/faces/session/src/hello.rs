@@ -73,6 +73,7 @@ fn said(hello: v1::Hello) -> Hello {
         waits_for_turn: hello.waits_for_turn,
         last_session: hello.last_session,
         required_revision: Revision(hello.required_revision),
+        has_rejoined: hello.has_rejoined,
         // A release from before there were feature levels sends 0.
         level: Level(hello.level.max(Level::OLDEST.0)),
         capabilities: read(hello.capabilities.map(v1::HostCapabilities::known), "capabilities"),

@@ -43,6 +43,8 @@ pub struct Hello {
     pub last_session: u64,
     /// The lowest revision whose orders it follows. 0: any, or its release does not say.
     pub required_revision: Revision,
+    /// Whether it had already joined this cluster when it last used a token.
+    pub has_rejoined: bool,
 }
 
 /// A session that is open.
@@ -84,6 +86,11 @@ pub async fn open(
     // A host that has just joined may be missing in this controller's copy.
     let view = node.replica.linearizable().await.map_err(|_| elsewhere())?;
     let host = identify(&view, &hello, &peer)?;
+    if let Some(capabilities) = hello.capabilities.as_ref().ok().filter(|_| is_forgotten(&view, &hello, host))
+    {
+        node.keys.refusals.note(Some(peer.identity), capabilities.address.clone(), RefusalCause::NewerState);
+        return Err(newer_state(ErrorCode::WrongState));
+    }
     if view.host(host).is_none() {
         return Err(unknown_host(node, &view, &hello, host));
     }
@@ -190,7 +197,19 @@ pub(super) fn too_old(version: &str, reads: Level, level: Level) -> Fault {
 fn set_back(current: Revision, required: Revision) -> Fault {
     let code =
         if current.is_restored_before(required) { ErrorCode::WrongState } else { ErrorCode::StaleRevision };
+    newer_state(code)
+}
+
+fn newer_state(code: ErrorCode) -> Fault {
     Fault::new(code, format!("this host is refused: {}", RefusalCause::NewerState.problem()))
+}
+
+/// Has the host followed orders, although it has had no session in this state, and neither a restore nor a removal explains that? Then it
+/// joined after the snapshot to which the controllers were set back, and a token must not let it in.
+fn is_forgotten(state: &State, hello: &Hello, host: HostId) -> bool {
+    hello.required_revision.0 > state.restored_at().0
+        && state.host(host).is_none_or(|host| host.status.session == 0 && hello.has_rejoined)
+        && !state.trust().was_revoked(&Identity::Host(host))
 }
 
 /// The refusal of a host whose certificate is valid, and that the state does not have.
