@@ -203,7 +203,8 @@ fn known(
         seen?;
         let elsewhere = vm.status.host.or(vm.status.volumes_on).or(vm.status.last_host);
         let elsewhere = elsewhere.is_some_and(|on| on != host);
-        (highest, if keeps_files(vm, seen, host) { Role::Hold } else { Role::Discard { elsewhere } })
+        let keeps = keeps_files(vm, seen, host) || may_have_restored_disks(state, vm, seen);
+        (highest, if keeps { Role::Hold } else { Role::Discard { elsewhere } })
     };
     let copies = (makes_disks || matches!(role, Role::Run { .. })).then(|| vm.status.disk_copies.clone());
     let has_vm = vm.status.place() == Some(host) && !matches!(role, Role::Discard { .. } | Role::Release);
@@ -296,6 +297,16 @@ fn has_unwanted_memory(vm: &Vm, seen: &ObservedVm) -> bool {
         && vm.status.saved.is_none()
         && vm.status.task.is_none()
         && seen.saved.as_ref().is_some_and(|saved| saved.incarnation <= vm.status.incarnation)
+}
+
+/// Has the VM failed to start from the disks of a restored backup, which may have moved to this host? From feature level 6 on such a guest
+/// waits for its adoption.
+fn may_have_restored_disks(state: &State, vm: &Vm, seen: Option<&ObservedVm>) -> bool {
+    let has_not_run = !state.is_unconfirmed(vm) && !vm.status.restored_disks.is_empty();
+    state.level() < Level::RECORDED_SETTINGS
+        && state.restored_at() > Incarnation::default()
+        && has_not_run
+        && seen.is_some_and(|seen| seen.has_volumes && vm.spec.has_local_disks())
 }
 
 /// Has this host the only disks or the only saved memory of the VM? In doubt they are kept.

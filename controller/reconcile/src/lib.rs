@@ -78,7 +78,8 @@ pub use mirror::SharedSnapshot;
 pub use observed::{HostView, News, Observed};
 pub use placement::{PLACED_PER_STEP_MAX, suits_clone};
 pub use unknown_guests::{
-    adoption_objection, is_newer_than_backup, newest_host, unknown_guests, unknown_user, unmanaged,
+    adoption_objection, is_newer_than_backup, is_of_its_project, newest_host, unknown_guests, unknown_user,
+    unmanaged,
 };
 
 use dunlin_model::Timestamp;

@@ -75,6 +75,15 @@ pub fn unknown_guests(state: &State, observed: &Observed, host: HostId) -> BTree
     unmanaged(state, observed, host).map(|guest| guest.name.clone()).chain(later).collect()
 }
 
+/// Does the host with a newer state of the VM describe it as of the same project?
+#[must_use]
+pub fn is_of_its_project(state: &State, observed: &Observed, vm: &Vm) -> bool {
+    let host = state.outlived_on(vm).map(|host| host.metadata.uid);
+    let mut guests = host.into_iter().flat_map(|host| unmanaged(state, observed, host));
+    let spec = guests.find(|guest| guest.vm == vm.metadata.uid).and_then(|guest| guest.spec.as_ref());
+    spec.is_some_and(|spec| spec.project == vm.spec.project)
+}
+
 /// Who may have a volume that has no VM, as text for a message. None if nobody does, or if it has a VM: the state checks that.
 #[must_use]
 pub fn unknown_user(state: &State, observed: &Observed, volume: &Volume) -> Option<String> {

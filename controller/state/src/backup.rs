@@ -201,7 +201,9 @@ fn await_attempt(draft: &mut Draft<'_>, mut backup: Backup, attempt: u32, why: &
 
 /// The VM with the disks that its guest has, and what a backup stores about it.
 fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
-    state.refuse_disk_access(&vm)?;
+    if state.level() >= Level::RECORDED_SETTINGS {
+        state.refuse_disk_access(&vm)?;
+    }
     let (vm, unattached) = disks::in_process::as_it_runs(state, vm);
     let mut left_out = left_out(state, &vm)?;
     left_out

@@ -19,15 +19,12 @@ fn report<'a>(state: &'a State, vm: &Vm) -> Option<(&'a Host, &'a Stranger)> {
     })
 }
 
-/// The same from the feature level on at which commands depend on it.
-fn reported<'a>(state: &'a State, vm: &Vm) -> Option<(&'a Host, &'a Stranger)> {
-    report(state, vm).filter(|_| state.level() >= Level::RECORDED_SETTINGS)
-}
-
 /// The same host, if the VM shows it. One that waits for a host shows the scheduler's reason.
 fn newer_on<'a>(state: &'a State, vm: &Vm) -> Option<&'a Host> {
     let is_settled = !matches!(vm.status.phase, VmPhase::Pending | VmPhase::Deleting);
-    reported(state, vm).filter(|_| is_settled).map(|(host, _)| host)
+    report(state, vm)
+        .filter(|_| is_settled && state.level() >= Level::RECORDED_SETTINGS)
+        .map(|(host, _)| host)
 }
 
 /// The addresses of the guests that wait for their adoption, except for those of one VM.

@@ -29,6 +29,8 @@ pub(super) async fn commit(
         if let Some(volume) = adoption::volume_taken(&write) {
             adoption::refuse_unknown_user(&view, &node.reports.snapshot(), volume)?;
         }
+        view.refuse_unreplicated(&write)
+            .map_err(|refusal| access::hide(fault::rejected(refusal), &grants))?;
         (write, entry, grants)
     };
     node.disk_reserve.admit(&write)?;

@@ -13,7 +13,8 @@ use dunlin_model::capabilities::{DriverPower, unsupported};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::rights::Verb;
 use dunlin_model::vm::{Vm, VmPhase};
-use dunlin_model::{ErrorCode, Fault, HostId, Kind, Object};
+use dunlin_model::{ErrorCode, Fault, HostId, Kind, Level, Object};
+use dunlin_reconcile::is_of_its_project;
 use dunlin_state::State;
 use dunlin_state::rights::Scope;
 
@@ -106,7 +107,13 @@ pub(super) fn permitted_vm<'a>(
     }
     let project = &vm.spec.project;
     access::authorise(node, caller, state, (verb, Kind::Vm, Scope::Project(project)), name)?;
-    state.refuse_foreign_guest(vm).map_err(crate::fault::rejected)?;
+    // Below feature level 6 the state lacks the projects of newer guests.
+    let is_own =
+        || state.level() < Level::RECORDED_SETTINGS && is_of_its_project(state, &node.reports.snapshot(), vm);
+    state
+        .refuse_foreign_guest(vm)
+        .or_else(|refusal| is_own().then_some(()).ok_or(refusal))
+        .map_err(crate::fault::rejected)?;
     Ok(vm)
 }
 

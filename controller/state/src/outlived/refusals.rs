@@ -5,7 +5,7 @@ use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::volume::Volume;
 use dunlin_model::{ErrorCode, HostId, Kind, Level, VmId, VolumeId};
 
-use super::{newer_on, outlived_message, reported};
+use super::{newer_on, outlived_message, report};
 use crate::command::{ObjectWrite, Write};
 use crate::{Rejected, State};
 
@@ -73,16 +73,22 @@ fn need(state: &State, write: &Write) -> Option<Need> {
     })
 }
 
-/// Refuses a write that needs what only a host knows.
+/// Refuses a write that needs what only a host knows. Older controllers do not, so below the feature level the leader
+/// [does it](State::refuse_unreplicated).
 pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
-    let checked = need(state, write).and_then(|need| match need {
+    let need = need(state, write).filter(|_| state.level() >= Level::RECORDED_SETTINGS);
+    need.map_or(Ok(()), |need| refuse_need(state, need))
+}
+
+fn refuse_need(state: &State, need: Need) -> Result<(), Rejected> {
+    let checked = match need {
         Need::Orders(uid) => state.vm(uid).map(|vm| refuse_orders(state, vm)),
         Need::Disks(uid) => state.vm(uid).map(|vm| state.refuse_disk_access(vm)),
         Need::Project(uid) => state.vm(uid).map(|vm| state.refuse_foreign_guest(vm)),
         Need::Deletion(uid) => state.vm(uid).map(|vm| refuse_deletion(state, vm)),
         Need::Volume(uid) => state.volume(uid).map(|volume| state.refuse_volume_access(volume)),
         Need::Removal(uid) => state.host(uid).map(|host| refuse_removal(state, host)),
-    });
+    };
     checked.unwrap_or(Ok(()))
 }
 
@@ -98,7 +104,7 @@ fn takes_no_orders(vm: &Vm, why: Option<String>) -> Result<(), Rejected> {
 
 /// Names a host that may have a newer state of the VM, since it has not reported yet.
 fn unheard_host(state: &State, vm: &Vm) -> Option<String> {
-    if !state.is_unconfirmed(vm) || state.level() < Level::RECORDED_SETTINGS {
+    if !state.is_unconfirmed(vm) {
         return None;
     }
     let host = &state.hosts().find(|host| host.status.unheard)?.metadata.name;
@@ -107,7 +113,7 @@ fn unheard_host(state: &State, vm: &Vm) -> Option<String> {
 
 /// Mere files of a guest cannot be adopted, and go with the VM.
 fn refuse_deletion(state: &State, vm: &Vm) -> Result<(), Rejected> {
-    let adoptable = reported(state, vm).filter(|(_, guest)| guest.project.is_some() || guest.undescribed);
+    let adoptable = report(state, vm).filter(|(_, guest)| guest.project.is_some() || guest.undescribed);
     let why = adoptable.map(|(host, _)| outlived_message(vm, host)).or_else(|| unheard_host(state, vm));
     let Some(why) = why.filter(|_| vm.status.phase != VmPhase::Deleting) else { return Ok(()) };
     Err(Rejected::new(ErrorCode::WrongState, format!("VM {} cannot be deleted yet: {why}", vm.metadata.name)))
@@ -138,9 +144,20 @@ fn refuse_removal(state: &State, host: &Host) -> Result<(), Rejected> {
 }
 
 impl State {
+    /// Refuses a write that reaches such disks, below the feature level at which applying it does that.
+    pub fn refuse_unreplicated(&self, write: &Write) -> Result<(), Rejected> {
+        if let Write::Checked { write, .. } = write {
+            return self.refuse_unreplicated(write);
+        }
+        match need(self, write).filter(|_| self.level() < Level::RECORDED_SETTINGS) {
+            Some(need @ (Need::Disks(_) | Need::Volume(_))) => refuse_need(self, need),
+            _ => Ok(()),
+        }
+    }
+
     /// Refuses to read or change the disks of a VM that is newer than the backup, or may be.
     pub fn refuse_disk_access(&self, vm: &Vm) -> Result<(), Rejected> {
-        let why = match reported(self, vm) {
+        let why = match report(self, vm) {
             Some((host, _)) => Some(outlived_message(vm, host)),
             None => unheard_host(self, vm).filter(|_| vm.status.host.is_none()),
         };
@@ -152,9 +169,7 @@ impl State {
     /// Refuses to read or change a volume that such a guest has, or may have. While a VM of the state runs with it, only a guest of another
     /// project counts, so that a host which stays away does not stop all backups.
     pub fn refuse_volume_access(&self, volume: &Volume) -> Result<(), Rejected> {
-        let Some(why) = self.unknown_user(volume).filter(|_| self.level() >= Level::RECORDED_SETTINGS) else {
-            return Ok(());
-        };
+        let Some(why) = self.unknown_user(volume) else { return Ok(()) };
         let is_foreign = |guest: &Stranger| {
             guest.volumes.contains(&volume.metadata.uid)
                 && guest.project.as_ref() != Some(&volume.spec.project)
@@ -173,7 +188,7 @@ impl State {
         // What it lacks may be its project, if another one has that name.
         let is_own =
             |guest: &Stranger| guest.project.as_ref() == Some(&vm.spec.project) && guest.lacks.is_empty();
-        let why = match reported(self, vm) {
+        let why = match report(self, vm) {
             Some((_, guest)) if is_own(guest) => None,
             Some((host, _)) => Some(outlived_message(vm, host)),
             None => {
