@@ -276,6 +276,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     let (mut pools, mut backups) = (host.pools.seen.subscribe(), host.backups.watch());
     let mut networks = host.networks.managed.report();
     let mut devices = host.devices.inventory.subscribe();
+    let mut transferred = host.pools.transferred.subscribe();
     let mut maintenance = host.maintenance_report.subscribe();
     // Sent once in every session.
     lease.mark_changed();
@@ -284,6 +285,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     // These may have changed since this host said Hello.
     trouble.mark_changed();
     pools.mark_changed();
+    transferred.mark_changed();
     networks.mark_changed();
     backups.mark_changed();
     let mut looks = interval(CAPABILITIES_INTERVAL);
@@ -316,6 +318,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
             Ok(()) = probes.changed() => other_capabilities(agent, &mut known),
             Ok(()) = trouble.changed() => other_capabilities(agent, &mut known),
             Ok(()) = pools.changed() => other_capabilities(agent, &mut known),
+            Ok(()) = transferred.changed() => other_capabilities(agent, &mut known),
             Ok(()) = networks.changed() => other_capabilities(agent, &mut known),
             Ok(()) = devices.changed() => other_capabilities(agent, &mut known),
             _ = looks.tick() => other_capabilities(agent, &mut known),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use dunlin_model::local_pool::is_local;
 use dunlin_model::pool_kind::PoolVerb;
-use dunlin_model::{ClusterId, Name, PoolId};
+use dunlin_model::{ClusterId, Name, PoolId, Revision};
 use dunlin_storage::durable;
 use dunlin_storage::pools::metadata::Folder;
 use dunlin_storage::pools::pool_record::firmware::FIRMWARE_FILE;
@@ -67,6 +67,9 @@ async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
             // Not at low priority: on a busy host that thread would starve while it holds locks that starts need.
             durable::on_own_thread(work).await.is_ok_and(|written| kept.take(&name, written))
         };
+        host.pools.transferred.send_if_modified(|all| {
+            all.insert(name.clone(), kept.transferred.clone()).unwrap_or_default() != kept.transferred
+        });
         let changed = tokio::select! {
             changed = news.changed() => changed,
             // The pool may be there now.
@@ -96,15 +99,28 @@ struct Pool {
 
 /// The result of writing: the VMs and volumes whose files are up to date, or removed; and why the rest could not be done.
 struct Written {
-    done: Vec<(Uuid, Entry)>,
+    /// Each with the project of a volume that was [transferred](Put::Transferred).
+    done: Vec<(Uuid, Entry, Option<Name>)>,
     is_all: bool,
     trouble: String,
+}
+
+/// The result of writing one file.
+enum Put {
+    Done,
+    /// The folder has yet to be made, with the first disk.
+    NoFolder,
+    /// The volume has moved to this project since the backup that was restored. Only its file says so, and is kept.
+    Transferred(Name),
 }
 
 /// What this agent has written to a pool, or removed from it.
 #[derive(Debug, Default)]
 struct Kept {
     entries: BTreeMap<Uuid, Entry>,
+    /// The revision of the records that were last compared with the entries.
+    revision: Revision,
+    transferred: BTreeMap<Uuid, Name>,
     trouble: String,
 }
 
@@ -112,7 +128,11 @@ impl Kept {
     /// The VMs and volumes whose files have to be written or removed. Those that this host has nothing to do with any more are forgotten:
     /// another host may write them now.
     fn left(&mut self, pool: &Name, records: &Records) -> Vec<(Uuid, Entry)> {
+        if std::mem::replace(&mut self.revision, records.revision).is_restored_before(records.revision) {
+            self.entries.clear();
+        }
         self.entries.retain(|uid, _| records.all.contains_key(uid));
+        self.transferred.retain(|uid, _| records.all.contains_key(uid));
         let is_left = |(uid, now): &(&Uuid, &Entry)| match self.entries.get(*uid) {
             // It had no disk in this pool, and has none now: so there is no file of it.
             Some(before) if !before.pools.contains_key(pool) && !now.pools.contains_key(pool) => false,
@@ -127,7 +147,11 @@ impl Kept {
             tracing::warn!(%pool, error = %written.trouble, "could not write the description of a VM or volume beside its disks");
         }
         self.trouble = written.trouble;
-        self.entries.extend(written.done);
+        for (uid, entry, project) in written.done {
+            self.entries.insert(uid, entry);
+            self.transferred.remove(&uid);
+            self.transferred.extend(project.map(|project| (uid, project)));
+        }
         written.is_all
     }
 }
@@ -144,11 +168,12 @@ fn write(
         let Some(folder) = folder_of(uid) else { return Written { is_all: false, ..written } };
         let done = match entry.pools.get(&pool.name) {
             Some(is_own) => put(pool, records, &*folder, (&entry.owner, *is_own)),
-            None => clear(pool, records, &*folder, &entry.owner).map(|()| true),
+            None => clear(pool, records, &*folder, &entry.owner).map(|()| Put::Done),
         };
         match done {
-            Ok(true) => written.done.push((uid, entry)),
-            Ok(false) => written.is_all = false,
+            Ok(Put::Done) => written.done.push((uid, entry, None)),
+            Ok(Put::Transferred(project)) => written.done.push((uid, entry, Some(project))),
+            Ok(Put::NoFolder) => written.is_all = false,
             Err(error) => {
                 written.is_all = false;
                 written.trouble = format!("{}: {error}", folder.locate(entry.owner.file()));
@@ -158,30 +183,41 @@ fn write(
     written
 }
 
-/// Writes the file of a VM or volume, unless it is up to date. False: the folder has yet to be made, with the first disk.
+/// Writes the file of a VM or volume, unless it is up to date.
 fn put(
     pool: &Pool,
     records: &Records,
     folder: &dyn Folder,
     (owner, is_own): (&Owner, bool),
-) -> io::Result<bool> {
+) -> io::Result<Put> {
     let there = match pool_record::load_from(folder, owner.file())? {
         Some(Ok(there)) if there.cluster == pool.cluster => Some(there),
         _ => None,
     };
-    // Another host may have written a newer one.
-    if there.is_some_and(|there| there.owner == *owner || there.revision > records.revision) {
-        return Ok(true);
+    match (there.as_ref().map(|there| (there.revision, &there.owner)), owner) {
+        // Written again even if it is equal, so that a later transfer is not taken for one that the restore has undone.
+        (Some((revision, Owner::Volume(there))), Owner::Volume(volume))
+            if revision.is_restored_before(records.revision) =>
+        {
+            if there.spec.project != volume.spec.project {
+                return Ok(Put::Transferred(there.spec.project.clone()));
+            }
+        }
+        // Another host may have written a newer one.
+        (Some((revision, there)), _) if there == owner || revision > records.revision => {
+            return Ok(Put::Done);
+        }
+        _ => {}
     }
     if !folder.is_made()? {
         if is_own {
-            return Ok(false);
+            return Ok(Put::NoFolder);
         }
         folder.make()?;
     }
     let (cluster, revision, pool) = (pool.cluster, records.revision, pool.name.clone());
     pool_record::save_in(folder, &PoolRecord { cluster, revision, pool, owner: owner.clone() })?;
-    Ok(true)
+    Ok(Put::Done)
 }
 
 /// Removes the file of a VM or volume that has no disk there any more, and its folder if that is then empty.
@@ -203,7 +239,6 @@ fn clear(pool: &Pool, records: &Records, folder: &dyn Folder, owner: &Owner) -> 
 
 #[cfg(test)]
 mod tests {
-    use dunlin_model::Revision;
     use dunlin_model::desired::{Assignment, VolumeOrder};
     use dunlin_storage::pools::pool_record::VM_FILE;
     use serde_json::{Value, json};

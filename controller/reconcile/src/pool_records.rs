@@ -5,19 +5,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use dunlin_model::desired::DesiredSet;
 use dunlin_model::project::ProjectIdentity;
 use dunlin_model::volume::Volume;
-use dunlin_model::{HostId, Name};
+use dunlin_model::{HostId, Incarnation, Name, VolumeId};
 use dunlin_state::State;
 
 /// The volumes of one pool that a host is sent, of those that changed last. It writes their records within seconds, and users do not
 /// change more in that time. All of them would make every desired set of that host megabytes large.
 const RECENT_MAX: usize = 256;
+/// The same for a cordoned host of a restored cluster, so that it compares all records with the backup. So many make a desired set of
+/// about a megabyte.
+const RESTORED_MAX: usize = 4_096;
 
 /// The volumes whose records this host updates because no VM's host may do so: in the pools that it keeps, and on its own storage.
 pub(super) fn volumes(state: &State, host: HostId) -> impl Iterator<Item = &Volume> {
+    let stored = state.host(host);
+    let is_restored =
+        state.restored_at() > Incarnation::default() && stored.is_some_and(|host| host.spec.cordoned);
+    let most = if is_restored { RESTORED_MAX } else { RECENT_MAX };
     let kept = state.pools().filter(move |pool| pool.spec.local || pool.status.keeper == Some(host));
-    kept.flat_map(move |pool| {
-        state.changed_volumes(&pool.metadata.name, pool.spec.local.then_some(host)).take(RECENT_MAX)
-    })
+    let changed = kept.flat_map(move |pool| {
+        state.changed_volumes(&pool.metadata.name, pool.spec.local.then_some(host)).take(most)
+    });
+    // The host reports them only as long as it is sent them.
+    let transferred = stored.into_iter().flat_map(|host| host.status.capabilities.transferred_volumes.keys());
+    let transferred = transferred.filter_map(|uid| state.volume(VolumeId(*uid)));
+    changed.chain(transferred.filter(move |volume| host_of(state, volume) == Some(host)))
 }
 
 /// The host that [`volumes`] may have this volume for.

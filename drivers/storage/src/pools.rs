@@ -80,6 +80,8 @@ pub struct Pools {
     backups: watch::Sender<BTreeMap<Name, BackupPlace>>,
     /// The VMs and volumes that have to be described beside their disks in pools.
     pub records: watch::Sender<Arc<Records>>,
+    /// For each pool, the volumes whose records name another project than a restored backup, with that project.
+    pub transferred: watch::Sender<BTreeMap<Name, BTreeMap<Uuid, Name>>>,
     /// The pools in which this host describes images and templates.
     pub catalogs: watch::Sender<BTreeMap<Name, CatalogMark>>,
     folders: Option<metadata::FolderByKind>,

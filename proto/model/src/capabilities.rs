@@ -97,6 +97,9 @@ pub struct HostCapabilities {
     /// Whether it has libguestfs, which reads single files from backups.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub libguestfs: bool,
+    /// Volumes whose records in their pools name another project than the restored backup, by UID, with that project.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub transferred_volumes: BTreeMap<Uuid, Name>,
 }
 
 /// Most disks set aside that a host reports. If there are more, it reports the rest once some of these are removed.
@@ -148,6 +151,9 @@ impl HostCapabilities {
         }
         if self.drivers.iter().any(|driver| !driver.cpu_features.is_empty()) {
             return Level::RECORDED_CPUS;
+        }
+        if !self.transferred_volumes.is_empty() {
+            return Level::RECORDED_SETTINGS;
         }
         if self
             .drivers
@@ -212,6 +218,7 @@ impl HostCapabilities {
     pub fn at(mut self, level: Level) -> Self {
         self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
         self.libguestfs &= level >= Level::BACKUP_FILES;
+        self.transferred_volumes.retain(|_, _| level >= Level::RECORDED_SETTINGS);
         if level < Level::CONFINEMENT {
             self.drivers.iter_mut().for_each(|driver| driver.unconfined.clear());
         }

@@ -84,6 +84,7 @@ mod capabilities {
         pools,
         maintenance_program,
         libguestfs,
+        transferred_volumes,
     });
 
     records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, lock, luns, warnings, has_barrier, is_server, damage_met as damage_met_ms });

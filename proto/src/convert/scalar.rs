@@ -248,15 +248,15 @@ impl<M: Wire<W>, W> Wire<BTreeMap<String, W>> for BTreeMap<Name, M> {
     }
 }
 
-impl Wire<BTreeMap<String, String>> for BTreeMap<Uuid, HostId> {
+impl<M: Wire<String>> Wire<BTreeMap<String, String>> for BTreeMap<Uuid, M> {
     fn to_wire(self) -> BTreeMap<String, String> {
-        self.into_iter().map(|(uid, host)| (uid.to_wire(), host.to_wire())).collect()
+        self.into_iter().map(|(uid, value)| (uid.to_wire(), value.to_wire())).collect()
     }
 
     fn from_wire(wire: BTreeMap<String, String>) -> Result<Self, Invalid> {
-        let entry = |(uid, host): (String, String)| {
-            let host = at(&uid, HostId::from_wire(host))?;
-            Ok((at(&uid, Uuid::from_wire(uid.clone()))?, host))
+        let entry = |(uid, value): (String, String)| {
+            let value = at(&uid, M::from_wire(value))?;
+            Ok((at(&uid, Uuid::from_wire(uid.clone()))?, value))
         };
         wire.into_iter().map(entry).collect()
     }

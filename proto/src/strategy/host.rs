@@ -137,6 +137,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 devices: Vec::new(),
                 passthrough_problem: String::new(),
                 libguestfs: false,
+                transferred_volumes: Default::default(),
                 managed_networks: Default::default(),
                 other_addresses: Default::default(),
                 closed_ports_problem: String::new(),

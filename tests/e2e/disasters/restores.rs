@@ -246,6 +246,105 @@ fn a_restore_gives_no_guest_to_a_former_project() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Waits until host h1 no longer has this field.
+fn await_cleared(all: &Controllers, field: &str) -> anyhow::Result<()> {
+    eventually(&format!("{field} is cleared"), LIMIT, || {
+        let host = json(all, "host show h1").map_err(|e| e.to_string())?.to_string();
+        if host.contains(&format!("\"{field}\"")) { Err(host) } else { Ok(()) }
+    })
+}
+
+/// Only its record in the pool says that the volume has moved.
+#[test]
+fn a_restore_gives_no_volume_to_a_former_project() -> anyhow::Result<()> {
+    let (mut all, _h1) = cluster(1)?;
+    let run = |all: &Controllers, line: &str| local(all, line)?.ok();
+    std::fs::create_dir(all.site.path("vault"))?;
+    std::fs::write(all.site.path("disk.raw"), vec![7; 1 << 20])?;
+    run(&all, &format!("pool create vault --path {}", all.site.path("vault").display()))?;
+    await_output(&all, "pool show vault -o json", &["\"prepared_by\""])?;
+    let await_record = |all: &Controllers, volume: &str, project: &str| {
+        let uid = json(all, &format!("volume show {volume}"))?["metadata"]["uid"].clone();
+        let file = all.site.path("vault/volumes").join(uid.as_str().context("no uid")?).join("volume.json");
+        eventually("the record names the project", LIMIT, || {
+            let record = std::fs::read_to_string(&file).map_err(|e| e.to_string())?;
+            if record.contains(&format!("\"project\": \"{project}\"")) { Ok(()) } else { Err(record) }
+        })
+    };
+    run(&all, "project create lab")?;
+    run(&all, "project create shop")?;
+    run(&all, "volume upload data disk.raw --pool vault")?;
+    run(&all, "backup fleet.backup")?;
+    run(&all, "volume transfer data --to lab")?;
+    await_record(&all, "data", "lab")?;
+
+    all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+    await_output(&all, "doctor", &["dunlin volume transfer data --to lab"])?;
+    await_cleared(&all, "unheard")?;
+    for line in [
+        "volume download data data.img",
+        "volume copy data mine",
+        "volume delete data",
+        "volume attach data --vm web",
+    ] {
+        let refused = local(&all, line)?;
+        ensure!(refused.stderr.contains("has moved to another project"), "{line}: {refused:?}");
+    }
+    run(&all, "volume transfer data --to lab")?;
+    run(&all, "volume download data data.img")?;
+    await_output(&all, "doctor", &["nothing is left to do after a restore"])?;
+    await_cleared(&all, "transferred_volumes")?;
+    run(&all, "volume transfer data --to shop")?;
+    await_record(&all, "data", "shop")
+}
+
+/// The leader guards the disks by itself. A host that gets its token late keeps the only disks of a VM, which cannot be adopted.
+#[test]
+fn newer_guests_are_guarded_below_level_6() -> anyhow::Result<()> {
+    let mut all = Controllers::found_with(1, &["--level", "5"])?;
+    let _h1 = agent(&all, "h1", "h1", &all.ok(&["token", "create"])?, &[])?;
+    wait_host(&all, "Up")?;
+    let run = |all: &Controllers, line: &str| local(all, line)?.ok();
+    for vm in ["db", "moved", "stayed"] {
+        run(&all, &format!("vm create {vm} --driver test --mem-mib 64 --disk empty=8 --start --wait"))?;
+    }
+    run(&all, "project create lab")?;
+    run(&all, "vm destroy moved stayed --wait")?;
+    run(&all, "backup fleet.backup")?;
+    run(&all, "vm set moved --project lab")?;
+    run(&all, "vm start moved stayed --wait")?;
+    let h2 = agent(&all, "h2", "h2", &all.ok(&["token", "create"])?, &[])?;
+    await_output(&all, "host show h2", &["Up"])?;
+    run(&all, "vm migrate db --to h2 --wait")?;
+    let await_disks = |all: &Controllers, host: &str, count: usize| {
+        eventually("the host has the disks of so many VMs", LIMIT, || {
+            let found = std::fs::read_dir(all.site.path(host).join("volumes")).map_or(0, Iterator::count);
+            if found == count { Ok(()) } else { Err(format!("it has {found}")) }
+        })
+    };
+    await_disks(&all, "h1", 2)?;
+
+    all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
+    await_output(&all, "doctor", &["is newer than the restored backup has it"])?;
+    await_output(&all, "vm list --unmanaged -o wide", &["lab", "stayed"])?;
+    for line in ["vm clone moved copy", "snapshot create moved late", "vm logs moved"] {
+        let refused = local(&all, line)?;
+        ensure!(refused.stderr.contains("dunlin vm adopt moved"), "{line}: {refused:?}");
+    }
+    run(&all, "vm logs stayed")?;
+
+    run(&all, "host uncordon h1")?;
+    await_output(&all, "vm show db -o json", &["\"phase\": \"Failed\""])?;
+    h2.kill()?;
+    let h2 = agent(&all, "h2", "h2", &all.ok(&["token", "create"])?, &[])?;
+    await_output(&all, "host show h2", &["Up"])?;
+    // Once this VM runs, the host has followed its orders for the other one.
+    run(&all, "vm create probe --driver test --mem-mib 64 --host h2 --start --wait")?;
+    run(&all, "vm delete probe --wait")?;
+    h2.kill()?;
+    await_disks(&all, "h2", 1)
+}
+
 /// The VM has moved to a host that the backup lacks. That host gets its token only after a start of the VM has failed on the old one.
 #[test]
 fn a_host_that_is_readmitted_late_keeps_its_guests() -> anyhow::Result<()> {

@@ -1,7 +1,9 @@
 //! Whether the cluster could be restored. After a restore: the hosts that have not reported yet, and the guests that wait for their adoption.
 
+use std::collections::BTreeSet;
+
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::{Kind, Level};
+use dunlin_model::{Kind, Level, VolumeId};
 use dunlin_state::State;
 
 use super::{Finding, Grade, Member, say};
@@ -43,6 +45,7 @@ pub(super) fn images(members: &[Member], found: &mut Vec<Finding>) {
 
 pub(super) fn restore(state: &State, found: &mut Vec<Finding>) {
     state.hosts().filter(|host| host.status.unheard).for_each(|host| unheard(host, found));
+    transferred_volumes(state, found);
     let mut guests =
         state.hosts().flat_map(|host| host.status.strangers.iter().map(move |guest| (host, guest)));
     for (host, guest) in guests.by_ref().take(FINDINGS_MAX) {
@@ -66,6 +69,21 @@ pub(super) fn restore(state: &State, found: &mut Vec<Finding>) {
     if more > 0 {
         let what = format!("{more} more are newer than the restored backup");
         say(found, Grade::Warning, "restore", "vms", what, "`dunlin vm list --unmanaged` lists them all");
+    }
+}
+
+fn transferred_volumes(state: &State, found: &mut Vec<Finding>) {
+    let reported = state.hosts().flat_map(|host| host.status.capabilities.transferred_volumes.keys());
+    let volumes =
+        reported.collect::<BTreeSet<_>>().into_iter().filter_map(|uid| state.volume(VolumeId(*uid)));
+    let moved = volumes.filter_map(|volume| Some((volume, state.recorded_project(volume)?)));
+    for (volume, project) in moved.take(FINDINGS_MAX) {
+        let name = &volume.metadata.name;
+        let what = format!("has moved to project {project} since the restored backup, and cannot be used");
+        // A volume cannot leave its VM's project alone.
+        let (noun, owner) = volume.status.vms.first().map_or(("volume", name), |vm| ("vm", vm));
+        let advice = format!("repeat that with `dunlin {noun} transfer {owner} --to {project}`");
+        say(found, Grade::Warning, "restore", &format!("volume {name}"), what, &advice);
     }
 }
 

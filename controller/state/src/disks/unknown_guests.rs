@@ -6,7 +6,7 @@
 use dunlin_model::host::{Host, HostPhase, Stranger};
 use dunlin_model::vm::{Disk, Vm, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{ErrorCode, Incarnation};
+use dunlin_model::{ErrorCode, Incarnation, Name};
 
 use super::volume::why;
 use crate::{Rejected, State};
@@ -18,20 +18,45 @@ impl State {
         if self.restored_at() == Incarnation::default() {
             return None;
         }
-        self.hosts().find_map(|host| user_on(host, volume))
+        self.hosts().find_map(|host| user_on(host, volume)).or_else(|| self.lost_transfer(volume))
+    }
+
+    /// The project that the volume has moved to since the restored backup, by its record in its pool. The report of a host that is down
+    /// may be out of date, unless only that host has the volume.
+    #[must_use]
+    pub fn recorded_project(&self, volume: &Volume) -> Option<&Name> {
+        let is_current = |host: &&Host| {
+            host.status.phase == HostPhase::Up || volume.status.host == Some(host.metadata.uid)
+        };
+        let hosts = (self.restored_at() > Incarnation::default()).then(|| self.hosts());
+        let hosts = hosts.into_iter().flatten().filter(is_current);
+        hosts
+            .filter_map(|host| host.status.capabilities.transferred_volumes.get(&volume.metadata.uid.0))
+            .find(|project| **project != volume.spec.project)
+    }
+
+    /// The same as text for a message. The members of one project must not learn the name of the other.
+    fn lost_transfer(&self, volume: &Volume) -> Option<String> {
+        let why = "it has moved to another project since the restored backup was taken; `dunlin doctor` has the remedy";
+        self.recorded_project(volume).map(|_| why.to_owned())
+    }
+
+    /// Why no further VM may get the volume, whatever the state says of its users.
+    fn hindrance(&self, volume: &Volume) -> Option<String> {
+        if volume.spec.shareable { self.lost_transfer(volume) } else { self.unknown_user(volume) }
     }
 
     /// Why a VM must not start now: somebody else may write to one of its volumes. None if nobody does.
     #[must_use]
     pub fn volume_objection(&self, vm: &Vm) -> Option<String> {
-        let volumes = vm.spec.disks.iter().filter_map(|disk| self.volume_named(disk.volume()?));
-        volumes.filter(|volume| !volume.spec.shareable).find_map(|volume| {
+        let mut volumes = vm.spec.disks.iter().filter_map(|disk| self.volume_named(disk.volume()?));
+        volumes.find_map(|volume| {
             let (name, status) = (&volume.metadata.name, &volume.status);
             // A guest may turn out to have a volume that the backup gives to another VM.
-            let mut others =
-                status.vms.iter().filter(|other| !status.read_only && **other != vm.metadata.name);
+            let is_exclusive = !status.read_only && !volume.spec.shareable;
+            let mut others = status.vms.iter().filter(|other| is_exclusive && **other != vm.metadata.name);
             let known = others.next().map(|other| why(self, other, name));
-            Some(format!("volume {name}: {}", known.or_else(|| self.unknown_user(volume))?))
+            Some(format!("volume {name}: {}", known.or_else(|| self.hindrance(volume))?))
         })
     }
 }
@@ -67,8 +92,8 @@ pub(crate) fn refuse(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Reject
     let has = |disk: &Disk| vm.spec.disks.iter().any(|had| had.volume() == disk.volume());
     let new =
         spec.disks.iter().filter(|disk| !has(disk)).filter_map(|disk| state.volume_named(disk.volume()?));
-    for volume in new.filter(|volume| vm.status.host.is_some() && !volume.spec.shareable) {
-        if let Some(user) = state.unknown_user(volume) {
+    for volume in new.filter(|_| vm.status.host.is_some()) {
+        if let Some(user) = state.hindrance(volume) {
             let (vm, volume) = (&vm.metadata.name, &volume.metadata.name);
             let message = format!("VM {vm} runs and cannot have volume {volume} now: {user}");
             return Err(Rejected::new(ErrorCode::InUse, message));
