@@ -59,7 +59,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         trouble: crate::trouble::sentence(&problems),
         problems: problems.into_keys().collect(),
         pools: host.pools.seen.borrow().clone(),
-        transferred_volumes: host.pools.transferred.borrow().values().cloned().flatten().collect(),
+        transferred_volumes: host.pools.transferred.borrow().values().flat_map(BTreeMap::clone).collect(),
         maintenance_program: crate::maintenance::program(host),
         libguestfs: dunlin_drivers::guestfs::is_installed(),
         set_aside: set_aside(&host.config.data_dir.join(SET_ASIDE)),

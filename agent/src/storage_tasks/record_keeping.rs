@@ -194,20 +194,20 @@ fn put(
         Some(Ok(there)) if there.cluster == pool.cluster => Some(there),
         _ => None,
     };
-    match (there.as_ref().map(|there| (there.revision, &there.owner)), owner) {
-        // Written again even if it is equal, so that a later transfer is not taken for one that the restore has undone.
-        (Some((revision, Owner::Volume(there))), Owner::Volume(volume))
-            if revision.is_restored_before(records.revision) =>
-        {
-            if there.spec.project != volume.spec.project {
-                return Ok(Put::Transferred(there.spec.project.clone()));
+    if let Some(there) = there {
+        let is_before_restore = there.revision.is_restored_before(records.revision);
+        match (&there.owner, owner) {
+            (Owner::Volume(was), Owner::Volume(is))
+                if is_before_restore && was.spec.project != is.spec.project =>
+            {
+                return Ok(Put::Transferred(was.spec.project.clone()));
             }
+            // Written again even if it is equal, so that a later transfer is not taken for one that the restore has undone.
+            (Owner::Volume(_), _) if is_before_restore => {}
+            // Another host may have written a newer one.
+            (was, is) if was == is || there.revision > records.revision => return Ok(Put::Done),
+            _ => {}
         }
-        // Another host may have written a newer one.
-        (Some((revision, there)), _) if there == owner || revision > records.revision => {
-            return Ok(Put::Done);
-        }
-        _ => {}
     }
     if !folder.is_made()? {
         if is_own {
