@@ -423,11 +423,8 @@ fn damaged(file: &str, site: &Site, restore: &Restore<'_>) -> anyhow::Result<()>
 mod long {
     use super::*;
 
-    /// A disk that was moved after the backup is not replaced by an empty one. Its VM starts when the file is back.
-    #[test]
-    fn a_restored_vm_gets_no_empty_disk() -> anyhow::Result<()> {
-        let mut all = Controllers::found(1)?;
-        let _agent = all.join_host()?;
+    /// Restores a backup from before the disk of the VM web moved from the pool `old` to `new`.
+    fn restore_before_a_move(all: &mut Controllers) -> anyhow::Result<()> {
         for pool in ["old", "new"] {
             let path = all.site.path(pool);
             std::fs::create_dir(&path)?;
@@ -449,8 +446,30 @@ mod long {
         move_to("new")?;
 
         all.bring_back(&file)?;
-        wait_host(&all, "Up")?;
-        all.ok(&["host", "uncordon", "h1"])?;
+        wait_host(all, "Up")?;
+        all.ok(&["host", "uncordon", "h1"]).map(drop)
+    }
+
+    #[test]
+    fn a_restored_vm_is_adopted_with_its_moved_disk() -> anyhow::Result<()> {
+        let mut all = Controllers::found(1)?;
+        let _agent = all.join_host()?;
+        restore_before_a_move(&mut all)?;
+        eventually("its host has described it", LIMIT, || {
+            all.run(&["vm", "adopt", "web", "--wait"]).and_then(Output::ok).map_err(|e| e.to_string())
+        })?;
+        let vm: serde_json::Value =
+            serde_json::from_str(&all.ok(&["vm", "start", "web", "--wait", "-o", "json"])?)?;
+        assert_eq!(vm["spec"]["disks"][0]["pool"], "new");
+        Ok(())
+    }
+
+    /// Below level 6 the move goes unnoticed, but the disk is not replaced by an empty one. Its VM starts when the file is back.
+    #[test]
+    fn a_restored_vm_gets_no_empty_disk() -> anyhow::Result<()> {
+        let mut all = Controllers::found_with(1, &["--level", "5"])?;
+        let _agent = all.join_host()?;
+        restore_before_a_move(&mut all)?;
         all.ok(&["vm", "start", "web"])?;
         let vm: serde_json::Value = serde_json::from_str(&all.ok(&["vm", "show", "web", "-o", "json"])?)?;
         let uid = vm["metadata"]["uid"].as_str().context("it has no uid")?;
