@@ -69,7 +69,12 @@ fn real_qemu_a_guest_keeps_its_queues_and_its_cpu() -> anyhow::Result<()> {
         fleet.run(&["doctor"])?.stdout.contains("without its CPU shares"),
         driver["cpu_tune_problem"].is_string()
     );
-    let (vms, hosts) = (fleet.json(&["top"])?, fleet.json(&["top", "hosts"])?);
+    // A fast machine gets here before the first samples.
+    let hosts = eventually("a host is sampled", BOOT_LIMIT, || {
+        let hosts = fleet.json(&["top", "hosts"]).map_err(|e| e.to_string())?;
+        if hosts["items"][0].is_null() { Err(hosts.to_string()) } else { Ok(hosts) }
+    })?;
+    let vms = fleet.json(&["top"])?;
     for item in vms["items"].as_array().into_iter().flatten().chain([&hosts["items"][0]]) {
         assert_eq!(
             item["counters"]["stalls"]["cpu_ms"].as_u64() > Some(0),
