@@ -23,6 +23,10 @@ use uuid::Uuid;
 use error::Cause;
 pub use error::S3Error;
 
+/// The XML namespace of lists, which the parser insists on.
+const AWS_NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
+/// The one that Google Cloud Storage uses for the same lists.
+const GOOGLE_NAMESPACE: &str = "http://doc.s3.amazonaws.com/2006-03-01";
 /// For how long a request is retried: enough for a server to restart, or to adapt to the load.
 const RETRY_MAX: Duration = Duration::from_secs(240);
 /// First pause before a retry. It doubles each time.
@@ -247,7 +251,7 @@ impl Shared {
 
 /// Refuses a page that may hide objects: a collector that misses a manifest would delete its data.
 fn parse_page(response: &Response, root: &str, token: Option<&str>) -> Result<Page, String> {
-    let xml = String::from_utf8_lossy(&response.body);
+    let xml = String::from_utf8_lossy(&response.body).replacen(GOOGLE_NAMESPACE, AWS_NAMESPACE, 1);
     let list = ListObjectsV2::parse_response(&xml).map_err(|e| e.to_string())?;
     let next = list.next_continuation_token.filter(|next| !next.is_empty() && Some(next.as_str()) != token);
     if next.is_none() && error::element(&xml, "IsTruncated") == "true" {
@@ -266,6 +270,18 @@ fn parse_page(response: &Response, root: &str, token: Option<&str>) -> Result<Pa
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_list_of_google_is_read() {
+        let xml = "<?xml version='1.0' encoding='UTF-8'?><ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'>\
+            <Name>backups</Name><Prefix>site/</Prefix><KeyCount>1</KeyCount><IsTruncated>false</IsTruncated>\
+            <Contents><Key>site/one</Key><Generation>17</Generation><MetaGeneration>1</MetaGeneration>\
+            <LastModified>2026-02-17T03:12:55.561Z</LastModified><ETag>\"0\"</ETag><Size>7</Size></Contents></ListBucketResult>";
+        let response = Response { body: xml.into(), date: Some(SystemTime::UNIX_EPOCH) };
+        let objects = parse_page(&response, "site/", None).unwrap().objects;
+        let listed: Vec<_> = objects.iter().map(|object| (object.key.as_str(), object.size_bytes)).collect();
+        assert_eq!(listed, [("one", 7)]);
+    }
 
     #[test]
     fn a_truncated_list_needs_a_new_token() {
