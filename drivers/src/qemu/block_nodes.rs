@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use dunlin_model::vm::DiskFormat;
 use serde_json::{Value, json};
 
 use super::caching::{self, Aio};
@@ -91,11 +92,24 @@ pub(super) fn nodes(disk: &LaunchDisk, node: &str, read_only: bool, access: &Acc
         }
     };
     file["node-name"] = json!(file_node(node));
+    // Discards free scattered clusters of a qcow2, and large writes then take new ones at its end. A device has no room there.
+    let is_confined = access.kind == FileKind::Device && disk.format == DiskFormat::Qcow2;
     let format = json!({
-        "driver": disk.format.as_str(), "node-name": node, "file": file_node(node), "discard": "unmap",
+        "driver": disk.format.as_str(), "node-name": node, "file": file_node(node),
+        "discard": if is_confined { "ignore" } else { "unmap" },
         "read-only": read_only, "cache": cache,
     });
     [file, access.with_references(format, read_only, &cache)]
+}
+
+/// The block nodes of a disk that a mirror fills. It copies zeros as data unless the source reports them as holes, which RBD does not for
+/// clones and for parts of objects.
+pub(super) fn mirror_target(disk: &LaunchDisk, node: &str, access: &Access) -> [Value; 2] {
+    let [file, mut format] = nodes(disk, node, false, access);
+    if access.kind != FileKind::Device {
+        format["detect-zeroes"] = json!("unmap");
+    }
+    [file, format]
 }
 
 /// Whether a block node that QEMU lists is the top one of the disk with this path. The path of a volume in Ceph ends with its image.
@@ -112,4 +126,41 @@ pub(super) fn ceph_image(node: &Value) -> Option<String> {
     let options: Value =
         serde_json::from_str(node["image"]["filename"].as_str()?.strip_prefix("json:")?).ok()?;
     options["file"]["image"].as_str().map(str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use dunlin_model::vm::{Disk, DiskSource};
+
+    use super::*;
+
+    /// The size that a qcow2 of 64 MiB reaches, if its guest writes two files side by side, trims one and writes a third.
+    fn mib_after_trim(kind: FileKind) -> u64 {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("vda.qcow2");
+        let created =
+            Command::new("qemu-img").args(["create", "-qf", "qcow2"]).arg(&path).arg("64M").status();
+        assert!(created.unwrap().success());
+        let disk = Disk::new("vda".parse().unwrap(), DiskSource::EmptyMib(64));
+        let disk = LaunchDisk { format: DiskFormat::Qcow2, ..LaunchDisk::of(&disk, path.clone()) };
+        let [_, format] = nodes(&disk, "disk0", false, &Access { kind, ..Access::default() });
+        let options = json!({"driver": "qcow2", "discard": format["discard"], "file": {"driver": "file", "filename": path}});
+        let both =
+            (0..48).flat_map(|half| [half, 48 + half]).map(|half| format!("write {}k 512k", half * 512));
+        let third = (0..24).map(|mib| format!("write {mib}M 1M"));
+        let commands = both.chain(["discard 0 24M".to_owned()]).chain(third);
+        let mut qemu_io = Command::new("qemu-io");
+        qemu_io.args(commands.flat_map(|command| ["-c".to_owned(), command])).arg(format!("json:{options}"));
+        let output = qemu_io.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        path.metadata().unwrap().len() >> 20
+    }
+
+    #[test]
+    fn a_trimmed_qcow2_does_not_outgrow_its_device() {
+        assert!(mib_after_trim(FileKind::Device) < 64);
+        assert!(mib_after_trim(FileKind::Regular) > 64, "with discards it does");
+    }
 }

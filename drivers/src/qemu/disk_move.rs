@@ -171,7 +171,7 @@ impl Owner {
     async fn begin_copy(&mut self, moving: &Moving, to: &LaunchDisk, max_mib_s: u64) -> Result<(), Fault> {
         self.pass_password(to, &moving.to).await?;
         let access = self.pass_disk(to, false).await?;
-        for part in block_nodes::nodes(to, &moving.to, false, &access) {
+        for part in block_nodes::mirror_target(to, &moving.to, &access) {
             self.qmp.run("blockdev-add", part).await?;
         }
         // The guest does not notice if the new file cannot be written. It is not slowed down by the speed limit either, since its

@@ -1,5 +1,6 @@
 //! Moves disks to other files while guests write to them.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use dunlin_model::vm::{DiskBus, DiskFormat};
@@ -113,6 +114,22 @@ async fn a_disk_moves_under_its_guest() {
     }
     fleet.end(&qemu).await;
     fleet.assert_on_disk(&["a"], &files[2]);
+}
+
+/// Zeros that the old file has as data are holes in the new one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_disk_is_thin() {
+    let fleet = Fleet::new();
+    let (from, to) = (fleet.disk("a"), fleet.disk("b"));
+    let size_bytes = from.metadata().expect("old").len();
+    std::fs::write(&from, vec![0; usize::try_from(size_bytes).expect("it is small")]).expect("zeros");
+    let qemu = fleet.driver("a");
+    qemu.start(fleet.launch(&from, false)).await.expect("start");
+    qemu.move_disk(fleet.vm, from.clone(), disk(&to), 0).await.expect("move");
+    fleet.until_copied(&qemu).await;
+    let [old, new] = [&from, &to].map(|file| file.metadata().expect("a file").blocks() * 512);
+    assert!(old >= size_bytes && new <= size_bytes / 2, "{old} bytes have become {new}");
+    fleet.end(&qemu).await;
 }
 
 mod long {
