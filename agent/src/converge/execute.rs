@@ -186,6 +186,9 @@ impl Host {
                 self.verb(vm, look, Verb::Destroy).await
             }
             Step::Pause | Step::Resume | Step::Retry(_) => {
+                if matches!(step, Step::Retry(_)) {
+                    Box::pin(self.extend_full_disk(look)).await;
+                }
                 if *step != Step::Pause {
                     self.await_guard(look).await?;
                 }

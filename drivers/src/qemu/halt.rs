@@ -137,7 +137,7 @@ fn disk_error(blocks: &Value, are_locks_lost: bool, name: impl Fn(&str) -> Optio
     let with = |status: &str| failed_disk(blocks, status);
     let what = |inserted: &Value| {
         let disk = inserted["node-name"].as_str().and_then(&name);
-        let disk = disk.map_or_else(|| "one of its disks".to_owned(), |disk| format!("disk {disk}"));
+        let disk = disk.map_or_else(|| "one of its disks".to_owned(), |disk| Halt::subject(&disk));
         file_of(inserted).map_or_else(|| disk.clone(), |file| format!("{disk} ({file})"))
     };
     if let Some(full) = with("nospace") {

@@ -79,6 +79,50 @@ fn copies(site: &Site) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Then the disk is scattered by discards, as under release 0.5, so that it outgrows its volume.
+#[test]
+fn a_guest_trims_and_rewrites_its_disk() -> anyhow::Result<()> {
+    let (site, host) = (Site::start(&HOSTS[..1])?, HOSTS[0]);
+    site.create_pool("", 1)?;
+    site.fleet.create_guest(
+        "web",
+        "image=disk,format=qcow2,pool=san",
+        "",
+        &["--disk", "pool=san,size=16"],
+    )?;
+    site.resumed_at("web", 1)?;
+    let volume = format!("/dev/dunlin_*/{}.vdb.qcow2", site.fleet.vm("web")?.metadata.uid.0.simple());
+    let size = || host.sh(&format!("lvs --noheadings -o size {volume}"));
+    let put = "put() { dd if=/dev/zero of=/dev/vdb bs=$1 seek=$2 count=$3 oflag=direct; }";
+    let (before, mixed) = (size()?, "for i in $(seq 0 15); do put 512k $i 1 && put 512k $((16+i)) 1; done");
+    let rewrite = "for i in 1 2 3; do blkdiscard -l 8388608 /dev/vdb && put 1M 0 16 || exit; done";
+    console(
+        &site.fleet,
+        "web",
+        &format!("sh {put}; {mixed}; {rewrite}; echo wrote-$((40+2))"),
+        "wrote-42",
+        LIMIT,
+    )?;
+    assert_eq!(size()?, before);
+    ensure!(!site.ok("event list")?.contains("no space"));
+
+    site.ok("vm destroy web --wait")?;
+    let writes =
+        r#"for i in $(seq 0 127); do echo "write $((i*64))k 64k"; echo "write $((8192+i*64))k 64k"; done"#;
+    host.sh(&format!("{{ echo 'discard 0 16M'; {writes}; echo 'discard 0 8M'; }} | qemu-io -t none -f qcow2 {volume} >/dev/null"))?;
+    site.ok("vm start web --wait")?;
+    site.resumed_at("web", 2)?;
+    console(
+        &site.fleet,
+        "web",
+        &format!("sh {put}; put 1M 0 16 && echo wrote-$((40+3))"),
+        "wrote-43",
+        LIMIT,
+    )?;
+    assert_ne!(size()?, before);
+    Ok(())
+}
+
 /// The host's daemons stay stopped after its thaw, so nothing but the reservation keeps the old guest from the disk.
 #[test]
 fn a_frozen_host_writes_nothing_after_its_thaw() -> anyhow::Result<()> {

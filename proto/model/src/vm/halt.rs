@@ -79,6 +79,20 @@ pub struct Halt {
     pub message: String,
 }
 
+impl Halt {
+    /// How the message about an error of this disk begins.
+    #[must_use]
+    pub fn subject(disk: &str) -> String {
+        format!("disk {disk}")
+    }
+
+    /// Has the guest run out of room on this disk?
+    #[must_use]
+    pub fn has_filled(&self, disk: &str) -> bool {
+        self.cause == HaltCause::NoSpace && self.message.starts_with(&(Self::subject(disk) + " "))
+    }
+}
+
 /// Why and since when a VM is halted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Halted {

@@ -13,6 +13,8 @@ use crate::volumes::Room;
 const BYTES_PER_TABLE_BYTE: u64 = 4_096;
 /// Room for the tables of a version that is too small to fill their clusters.
 const HEADER_BYTES: u64 = 2 << 20;
+/// A volume that has run out grows by this part of its room, so that its guest is halted only a few times.
+const STEPS: u64 = 4;
 
 fn tables_bytes(size_bytes: u64) -> u64 {
     HEADER_BYTES + size_bytes / BYTES_PER_TABLE_BYTE
@@ -21,6 +23,12 @@ fn tables_bytes(size_bytes: u64) -> u64 {
 /// The room of a disk without snapshots.
 pub(super) fn of_size(size_bytes: u64) -> u64 {
     size_bytes.saturating_add(tables_bytes(size_bytes))
+}
+
+/// The next size of a volume that has run out. Discards under earlier releases have left holes in its qcow2, but no more than fit into its
+/// room. Beyond that it is the array that is full, and more extents would not help.
+pub(super) fn after_overflow(needed_bytes: u64, has_bytes: u64) -> u64 {
+    (has_bytes.max(needed_bytes) + needed_bytes / STEPS).min(needed_bytes * 2)
 }
 
 /// Opens a disk, and drops what this host has cached of it: QEMU and other hosts write past that cache.

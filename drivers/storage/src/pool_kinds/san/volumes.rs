@@ -144,6 +144,7 @@ impl VolumeVerbs for San {
         let extend = move |group: &Group, name: &str| {
             let (needed, has) =
                 (room::of_disk(&group.path(name), wanted)?, bytes_of(&group.path(name), DiskFormat::Raw)?);
+            let needed = if wanted == Room::More { room::after_overflow(needed, has) } else { needed };
             if needed > has { group.edit()?.extend(name, needed) } else { Ok(()) }
         };
         let reserved = match (volume.disk.format, wanted) {
