@@ -1,6 +1,7 @@
 //! Reads the files on a guest's disks with libguestfs. It mounts them in a small VM of its own, the appliance, so the host's kernel never
 //! parses a guest's file system. Journals are replayed into a temporary overlay, and the disks are only read.
 
+mod devices;
 mod error;
 pub mod output;
 mod shell;
@@ -41,13 +42,15 @@ pub struct Appliance {
 }
 
 impl Appliance {
-    /// Prepares an appliance in an empty, private folder. Returns a socket for each disk, on which the caller serves it by NBD.
-    pub fn new(folder: &Path, disks: Vec<Name>) -> io::Result<(Self, Vec<UnixListener>)> {
+    /// Prepares an appliance in an empty, private folder. Each disk has a name and the size of its sectors, bytes. Returns a socket for each,
+    /// on which the caller serves it by NBD.
+    pub fn new(folder: &Path, disks: Vec<(Name, u32)>) -> io::Result<(Self, Vec<UnixListener>)> {
+        let (disks, sectors): (Vec<_>, Vec<_>) = disks.into_iter().unzip();
         let (anchor, sockets) =
             (std::fs::File::open(folder)?, (0..disks.len()).map(|index| format!("disk-{index}")));
         let bind = |socket| UnixListener::bind(format!("/proc/self/fd/{}/{socket}", anchor.as_raw_fd()));
         let listeners = sockets.clone().map(bind).collect::<io::Result<_>>()?;
-        let (shell, folder) = (Shell::start(folder, sockets)?, folder.to_owned());
+        let (shell, folder) = (Shell::start(folder, sockets.zip(sectors))?, folder.to_owned());
         Ok((
             Self { shell, folder, disks, file_systems: BTreeMap::new(), mounted: None, uid: None },
             listeners,
@@ -60,9 +63,10 @@ impl Appliance {
             self.shell.run("set-backend-settings force_tcg", &[]).await?;
         }
         self.confine().await?;
+        // `tar-out` has no such option. The kernel passes it on to the daemon, as an environment variable.
+        self.shell.run("set-append TAR_OPTIONS=--sparse", &[]).await?;
         self.shell.run("launch", &[]).await?;
-        self.file_systems =
-            output::file_systems(&self.shell.run("list-filesystems", &[]).await?, &self.disks);
+        self.file_systems = output::file_systems(&devices::list(&mut self.shell).await?, &self.disks);
         Ok(())
     }
 
@@ -183,13 +187,20 @@ impl Appliance {
 
     async fn mount(&mut self, name: &str) -> Result<FileSystem, GuestfsError> {
         let Some(file_system) = self.file_systems.get(name) else {
-            let names: Vec<_> = self.file_systems.keys().map(|name| format!("/{name}")).collect();
+            let readable = self.file_systems.iter().filter(|(_, found)| found.problem().is_none());
+            let names: Vec<_> = readable.map(|(name, _)| format!("/{name}")).collect();
             let message = match names.is_empty() {
                 true => "the disks have no file system that libguestfs can read".to_owned(),
                 false => format!("there is no file system {name}: a path begins with {}", names.join(" or ")),
             };
             return Err(GuestfsError::refused(ErrorCode::NotFound, message));
         };
+        if let Some(problem) = file_system.problem() {
+            return Err(GuestfsError::refused(
+                ErrorCode::NotFound,
+                format!("{name} has no file system to read: {problem}"),
+            ));
+        }
         if self.mounted.as_ref() != Some(&file_system.device) {
             self.mounted = None;
             self.shell.run("umount-all", &[]).await?;
@@ -220,23 +231,23 @@ impl Appliance {
     }
 
     async fn file_system_entry(&mut self, name: String) -> Result<FileEntry, GuestfsError> {
+        let problem = self.file_systems[&name].problem();
         let FileSystem { device, kind } = self.file_systems[&name].clone();
         let size = self.optional("blockdev-getsize64", device.as_bytes()).await?;
-        let label = self.optional("vfs-label", device.as_bytes()).await?;
+        let detail = match problem {
+            Some(problem) => problem.into(),
+            None => [kind.as_bytes(), b" ", &self.optional("vfs-label", device.as_bytes()).await?].concat(),
+        };
         Ok(FileEntry {
             name,
-            kind: FileKind::FileSystem,
+            kind: if problem.is_some() { FileKind::Other } else { FileKind::FileSystem },
             size_bytes: String::from_utf8_lossy(&size).parse().ok(),
             modified: None,
-            detail: escape_name([kind.as_bytes(), b" ", &label].concat().trim_ascii_end()),
+            detail: escape_name(detail.trim_ascii_end()),
         })
     }
 
-    /// The output of a command, or nothing if it fails: one unreadable entry must not hide the others.
     async fn optional(&mut self, command: &str, argument: &[u8]) -> Result<Vec<u8>, GuestfsError> {
-        match self.shell.run(command, &[argument]).await {
-            Err(error) if !error.is_fatal() => Ok(Vec::new()),
-            result => result,
-        }
+        devices::unless_failed(self.shell.run(command, &[argument]).await)
     }
 }

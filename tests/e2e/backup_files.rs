@@ -71,12 +71,14 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn start(controllers: u8) -> anyhow::Result<Self> {
-        Self::start_with(controllers, FILL)
+        Self::start_with(controllers, FILL, "")
     }
 
-    fn start_with(controllers: u8, fill: &str) -> anyhow::Result<Self> {
+    /// `first_disk` has more settings of that disk.
+    fn start_with(controllers: u8, fill: &str, first_disk: &str) -> anyhow::Result<Self> {
         let fleet = Fleet::start(FleetOptions { controllers, hosts: 2, drivers: "qemu" })?;
-        let (share, random) = (pool::share(&fleet, "nas", 2)?, fill_disks(fleet.scratch(), fill)?);
+        let (share, random) =
+            (pool::share(&fleet, "nas", 2)?, fill_disks(fleet.scratch(), fill, first_disk)?);
         let [a, b] = ["test1.img", "test2.img"]
             .map(|file| format!("path={},format=raw", fleet.scratch().join(file).display()));
         fleet.ok(&[
@@ -86,7 +88,7 @@ impl Site {
             "--mem-mib",
             "64",
             "--disk",
-            &a,
+            &(a + first_disk),
             "--disk",
             &b,
             "--start",
@@ -140,11 +142,14 @@ impl Site {
 }
 
 /// Returns the content of the file `random`, which spans several pieces.
-fn fill_disks(folder: &Path, fill: &str) -> anyhow::Result<Vec<u8>> {
+fn fill_disks(folder: &Path, fill: &str, first_disk: &str) -> anyhow::Result<Vec<u8>> {
     let mut random = vec![0; 5_000_001];
     fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
     fs::write(folder.join("random"), &random)?;
-    fs::write(folder.join("fill"), format!("sparse test1.img 64M\nsparse test2.img 32M{fill}"))?;
+    fs::File::create(folder.join("test1.img"))?.set_len(64 << 20)?;
+    let sector_bytes = first_disk.strip_prefix(",sector=").unwrap_or("512");
+    let add = format!("add test1.img format:raw blocksize:{sector_bytes}\nsparse test2.img 32M");
+    fs::write(folder.join("fill"), add + fill)?;
     let mut guestfish = Command::new(format!("{LIBGUESTFS}/guestfish"));
     guestfish.args(["--file", "fill"]).current_dir(folder).env("LIBGUESTFS_BACKEND_SETTINGS", "force_tcg");
     stdout(&mut guestfish).context("guestfish, which `tests/install test` unpacks")?;
@@ -163,7 +168,7 @@ fn column(listing: &Value, field: &str) -> Value {
 
 #[test]
 fn real_qemu_a_file_comes_back_from_a_backup() -> anyhow::Result<()> {
-    let site = Site::start_with(1, FILL_SMALL)?;
+    let site = Site::start_with(1, FILL_SMALL, "")?;
     assert_eq!(column(&site.list(&["/vda1"])?, "name"), json!(["lost+found", "note"]));
     assert_eq!(site.read("/vda1/note")?, b"on ext4");
     site.refuses("/vda1/hosts", "no file or folder /vda1/hosts")
@@ -216,12 +221,47 @@ mod long {
         Ok(())
     }
 
+    /// The first disk has sectors of 4 KiB, and both have a volume group `rl`.
+    const FILL_ODD: &str = r#"
+run
+part-disk /dev/sda mbr
+lvm-set-filter /dev/sda1
+pvcreate /dev/sda1
+vgcreate rl /dev/sda1
+lvcreate root rl 16
+mkfs ext4 /dev/rl/root blocksize:4096
+mount /dev/rl/root /
+write /note "first"
+umount-all
+vg-activate-all false
+lvm-set-filter /dev/sdb
+pvcreate /dev/sdb
+vgcreate rl /dev/sdb
+lvcreate root rl 16
+mkfs ext4 /dev/rl/root
+mount /dev/rl/root /
+write /note "second"
+"#;
+
+    #[test]
+    fn real_qemu_large_sectors_and_equal_volume_groups_are_read() -> anyhow::Result<()> {
+        let site = Site::start_with(1, FILL_ODD, ",sector=4096")?;
+        let names: Vec<String> = serde_json::from_value(column(&site.list(&[])?, "name"))?;
+        let volumes = names.iter().filter(|name| name.starts_with("rl_"));
+        let mut notes =
+            volumes.map(|name| site.read(&format!("/{name}/note"))).collect::<Result<Vec<_>, _>>()?;
+        notes.sort();
+        assert_eq!(notes, [&b"first"[..], b"second"], "{names:?}");
+        Ok(())
+    }
+
     #[test]
     fn faults_never_leave_half_a_file() -> anyhow::Result<()> {
         let site = Site::start(3)?;
         let follower = site.fleet.leader()? % 3 + 1;
         assert_eq!(column(&site.list(&["/vda1/many", "--limit", "5000"])?, "name")[1099], "00001099");
-        let archive = under_way(&site, site.curl(follower, "/vg-data")?.args(["-o", "cut.tar"]), "cut.tar")?;
+        let archive =
+            under_way(&site, site.curl(follower, "/vg-data/huge")?.args(["-o", "cut.tar"]), "cut.tar")?;
         kill_agent_under(&site, archive)?;
 
         assert_eq!(site.read("/vda1/etc/empty")?, b"");
@@ -244,8 +284,11 @@ mod long {
     fn real_qemu_files_come_back_from_ext4_and_ntfs() -> anyhow::Result<()> {
         let site = Site::start(1)?;
         let (root, etc) = (site.list(&[])?, site.list(&["vda1/etc/"])?);
-        assert_eq!(column(&root, "name"), json!(["vda1", "vda2", "vg-data"]));
-        assert_eq!(column(&root, "detail"), json!(["ext4", "ntfs Windows", "ext4"]));
+        assert_eq!(column(&root, "name"), json!(["vda1", "vda2", "vdb", "vg-data"]));
+        assert_eq!(column(&root, "kind"), json!(["file_system", "file_system", "other", "file_system"]));
+        assert_eq!([&root["entries"][1]["detail"], &root["entries"][3]["detail"]], ["ntfs Windows", "ext4"]);
+        site.refuses("/vdb/etc", "a physical volume of LVM")?;
+        ensure!(site.read("/vg-data")?.len() < 1 << 20, "the holes of a file are in the archive");
         assert_eq!(column(&etc, "name"), json!([ODD, "empty", "link", "pipe", "random"]));
         assert_eq!(column(&etc, "kind"), json!(["file", "file", "link", "other", "file"]));
         let page = site.list(&["/vda1/many", "--after", "00000500", "--limit", "2"])?;

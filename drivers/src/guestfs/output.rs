@@ -10,7 +10,10 @@ const NAME_BYTES_MAX: usize = 1_024;
 /// Latest time of a file, s since 1970: the year 9000. Timestamps have four digits for the year.
 const TIME_MAX_S: u64 = 221_845_392_000;
 
-/// A file system that can be mounted.
+/// The type of a device that LVM uses.
+pub(super) const PHYSICAL_VOLUME: &str = "LVM2_member";
+
+/// A file system, or what a device has in its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileSystem {
     /// Its name in libguestfs, such as `/dev/sda1`.
@@ -19,17 +22,62 @@ pub struct FileSystem {
     pub kind: String,
 }
 
+impl FileSystem {
+    /// Why it cannot be mounted, if that is known beforehand.
+    pub(super) fn problem(&self) -> Option<&'static str> {
+        Some(match self.kind.as_str() {
+            "" | "unknown" => "empty, or of an unknown type",
+            "swap" => "swap space",
+            "crypto_LUKS" | "BitLocker" => "encrypted by the guest",
+            PHYSICAL_VOLUME => {
+                "a physical volume of LVM; its logical volumes are listed if the backup has their whole group"
+            }
+            kind if kind.ends_with("_member") => "a member of a RAID or a pool",
+            _ => return None,
+        })
+    }
+}
+
+/// The partitions, and the disks without any, that are missing in `list-filesystems`.
+pub(super) fn unlisted(listed: &[u8], disks: &[u8], partitions: &[u8]) -> Vec<String> {
+    let [listed, disks, partitions] = [listed, disks, partitions].map(String::from_utf8_lossy);
+    let is_whole =
+        |disk: &&str| partitions.lines().all(|one| one.trim_end_matches(char::is_numeric) != *disk);
+    let is_unlisted = |device: &&str| listed.lines().all(|line| line.split(": ").next() != Some(device));
+    disks.lines().filter(is_whole).chain(partitions.lines()).filter(is_unlisted).map(str::to_owned).collect()
+}
+
+/// Reads `vgs-full`. Returns the name and UUID of each volume group whose name is not unique.
+pub(super) fn equal_groups(output: &[u8]) -> Vec<(String, String)> {
+    let output = String::from_utf8_lossy(output);
+    let values = |key| output.lines().filter_map(move |line| line.trim().strip_prefix(key));
+    let groups = values("vg_name: ").zip(values("vg_uuid: "));
+    let equal = groups.filter(|(name, _)| values("vg_name: ").filter(|other| other == name).count() > 1);
+    equal.map(|(name, uuid)| (name.to_owned(), with_dashes(uuid))).collect()
+}
+
+/// A UUID as LVM takes it: libguestfs leaves the dashes out.
+fn with_dashes(uuid: &str) -> String {
+    let mut rest = uuid.chars();
+    [6, 4, 4, 4, 4, 4, 6].map(|length| rest.by_ref().take(length).collect::<String>()).join("-")
+}
+
 /// Reads `list-filesystems`. The keys are names for users, made from those of the `disks` and of logical volumes.
 #[must_use]
 pub fn file_systems(output: &[u8], disks: &[Name]) -> BTreeMap<String, FileSystem> {
     let (mut found, output) = (BTreeMap::new(), String::from_utf8_lossy(output));
     let listed = output.lines().filter_map(|line| line.rsplit_once(": "));
-    for (device, kind) in listed.filter(|(_, kind)| !matches!(*kind, "swap" | "unknown")) {
-        let mut name = escape_name(name_of(device, disks).as_bytes());
+    let mut listed: Vec<_> = listed
+        .map(|(device, kind)| FileSystem { device: device.to_owned(), kind: kind.to_owned() })
+        .collect();
+    // What cannot be read takes no name away from what can.
+    listed.sort_by_key(|one| one.problem().is_some());
+    for one in listed {
+        let mut name = escape_name(name_of(&one.device, disks).as_bytes());
         if found.contains_key(&name) {
             name = format!("{name}~{}", found.len());
         }
-        found.insert(name, FileSystem { device: device.to_owned(), kind: kind.to_owned() });
+        found.insert(name, one);
     }
     found
 }
@@ -122,8 +170,17 @@ mod tests {
         let disks = ["vda", "vda1", "data2"].map(|name| name.parse().unwrap());
         let output = b"/dev/sda1: ext4\n/dev/sda2: swap\n/dev/sdb: xfs\n/dev/sdc1: btrfs\n\
             btrfsvol:/dev/sdc1/@/home: btrfs\n/dev/sdc2: unknown\n/dev/vg/root: xfs\n/dev/md127: ext4";
-        let names: Vec<_> = file_systems(output, &disks).into_keys().collect();
-        assert_eq!(names, ["data2p1", "data2p1-@-home", "md127", "vda1", "vda1~1", "vg-root"]);
+        let found = file_systems(output, &disks);
+        let (readable, others): (Vec<_>, Vec<_>) =
+            found.keys().partition(|name| found[*name].problem().is_none());
+        assert_eq!(readable, ["data2p1", "data2p1-@-home", "md127", "vda1", "vda1~1", "vg-root"]);
+        assert_eq!(others, ["data2p2", "vda2"]);
+    }
+
+    #[test]
+    fn no_partition_is_left_out() {
+        let missing = unlisted(b"/dev/sda1: ext4", b"/dev/sda\n/dev/sdb", b"/dev/sda1\n/dev/sda12");
+        assert_eq!(missing, ["/dev/sdb", "/dev/sda12"]);
     }
 
     #[test]

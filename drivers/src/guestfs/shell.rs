@@ -65,13 +65,15 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    /// Starts guestfish in `folder`, which gets its temporary files, on the NBD sockets there.
-    pub(super) fn start(folder: &Path, sockets: impl Iterator<Item = String>) -> io::Result<Self> {
+    /// Starts guestfish in `folder`, which gets its temporary files, on the NBD sockets there. Each has the size of its sectors.
+    pub(super) fn start(folder: &Path, sockets: impl Iterator<Item = (String, u32)>) -> io::Result<Self> {
         let log = folder.join("stderr");
         let mut command = Command::new(PROGRAM);
         command.args(["--ro", "--no-sync", "--format=raw"]);
         // The address of a socket has no room for a long path.
-        command.args(sockets.map(|socket| format!("--add=nbd://?socket=/proc/self/cwd/{socket}")));
+        command.args(sockets.flat_map(|(socket, sector_bytes)| {
+            [format!("--blocksize={sector_bytes}"), format!("--add=nbd://?socket=/proc/self/cwd/{socket}")]
+        }));
         command.current_dir(folder).env_clear().envs(inherited_variables());
         command.envs([("LC_ALL", "C"), ("LIBGUESTFS_BACKEND", "direct"), ("LIBGUESTFS_TMPDIR", ".")]);
         command.arg0(process_name(folder));

@@ -10,14 +10,15 @@ use std::time::Duration;
 use dunlin_drivers::guestfs::{Appliance, GuestfsError};
 use dunlin_drivers::nbd;
 use dunlin_model::backup_files::{BackupFilesPart, BackupFilesRequest};
-use dunlin_model::{BackupId, ErrorCode, Fault};
+use dunlin_model::vm::sector::SECTOR_BYTES;
+use dunlin_model::{BackupId, ErrorCode, Fault, Name};
 use futures_util::future::try_join_all;
 use tokio::net::UnixListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::backups::{BackupError, RandomAccess, Store, in_background};
+use crate::backups::{BackupError, Manifest, RandomAccess, Store, in_background};
 
 /// How long a session waits for the next request, or for a client to take more data: longer than a person looks at a folder.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -87,13 +88,18 @@ impl Session {
 
     /// Runs one appliance, beginning with the `current` job. An error belongs to the job that is left there.
     async fn run_appliance(&mut self, current: &mut Option<Job>, has_kvm: bool) -> Result<(), Fault> {
-        let disks = Arc::new(self.open_backup().await?);
+        let manifest = self.open_backup().await?;
+        let names = manifest
+            .disks
+            .iter()
+            .map(|disk| (disk.name.clone(), sector_bytes(&manifest, &disk.name)))
+            .collect();
+        let disks = Arc::new(RandomAccess::new(self.store.clone(), manifest.disks));
         let mut private = tempfile::Builder::new();
         let folder = private
             .permissions(Permissions::from_mode(0o700))
             .tempdir_in(&self.folder)
             .map_err(GuestfsError::Io)?;
-        let names = disks.disks.iter().map(|disk| disk.name.clone()).collect();
         let (mut appliance, sockets) = Appliance::new(folder.path(), names).map_err(GuestfsError::Io)?;
         let exports = sockets.into_iter().enumerate().map(|(index, socket)| export(&disks, index, socket));
         // A failed read ends the appliance at once: its kernel might skip what it cannot read, and return the rest as complete.
@@ -111,11 +117,11 @@ impl Session {
         }
     }
 
-    async fn open_backup(&self) -> Result<RandomAccess, Fault> {
+    async fn open_backup(&self) -> Result<Manifest, Fault> {
         let (store, backup) = (self.store.clone(), self.backup);
         let manifest = in_pool(move || store.find(backup)).await.map_err(|error| unreadable(&error))?;
         let deleted = || Fault::new(ErrorCode::NotFound, "the backup was deleted from its storage pool");
-        Ok(RandomAccess::new(self.store.clone(), manifest.ok_or_else(deleted)?.disks))
+        manifest.ok_or_else(deleted)
     }
 
     async fn serve(
@@ -137,6 +143,12 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// A partition table counts in the sectors that the guest saw.
+fn sector_bytes(manifest: &Manifest, disk: &Name) -> u32 {
+    let mut disks = manifest.backup.status.vm_spec.iter().flat_map(|spec| &spec.disks);
+    disks.find(|one| one.name == *disk).and_then(|disk| disk.sector_bytes).unwrap_or(SECTOR_BYTES)
 }
 
 /// Sends all parts of a response but the last, which it returns.

@@ -91,11 +91,11 @@ fn print(format: Format, listing: FileListing) -> Result<(), Failure> {
 
 fn row(FileEntry { name, kind, size_bytes, modified, detail }: FileEntry) -> Vec<String> {
     let kind = match kind {
-        FileKind::FileSystem => detail,
         FileKind::Link => format!("link to {detail}"),
         FileKind::Folder => "folder".to_owned(),
         FileKind::File => "file".to_owned(),
-        FileKind::Other => "other".to_owned(),
+        FileKind::Other if detail.is_empty() => "other".to_owned(),
+        FileKind::FileSystem | FileKind::Other => detail,
     };
     let [size, modified] = [size_bytes.map(table::bytes), modified.map(|at| at.to_string())]
         .map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
