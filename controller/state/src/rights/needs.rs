@@ -390,7 +390,7 @@ impl State {
                 let more = vec![create(Kind::Vm), create(Kind::Volume), create(Kind::Image), OPERATE_HOSTS];
                 Asked { more, ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
             }
-            _ => Asked::about(verb_of_task(spec.kind), self, spec.kind, spec.uid),
+            _ => Asked::owned(verb_of_task(spec.kind), self, spec.kind, spec.uid),
         }
     }
 

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use dunlin_model::project::{ProjectSpec, Quota, Used};
 use dunlin_model::rights::{ApiTokenSpec, BindingSpec, RoleRule, RoleSpec, UserSpec, Verb};
+use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::VmSpec;
-use dunlin_model::{ErrorCode, Kind, Labels, Name, Object, Secret, Timestamp, UserId};
+use dunlin_model::{ErrorCode, Kind, Labels, Name, Object, Secret, TaskId, Timestamp, UserId};
 use proptest::prelude::*;
 use uuid::Uuid;
 
@@ -297,6 +298,17 @@ fn a_share_is_mounted_by_who_keeps_the_hosts() {
     fleet.write_ok(share);
     allowed(&fleet, "t-pat", &change(at("/srv/vms", "fast"))).unwrap();
     denied(&fleet, "t-pat", &change(at("/srv/other", "")), "to mount nas:/vms on the hosts");
+
+    // Every project sees a pool, and none may start a task on it.
+    fleet.write_ok(user("sam"));
+    fleet.write_ok(token("t-sam", "sam", &[], None));
+    fleet.write_ok(bind("b3", "operator", "sam", Some("web")));
+    for act in [Act::AdoptPool, Act::Reclaim, Act::DrainPool { to: name("other"), bandwidth_mib_s: 0 }] {
+        let spec = TaskSpec { act, kind: Kind::Pool, uid, name: name("share") };
+        let task = Write::CreateTask { uid: TaskId(uid), name: name("task"), spec };
+        denied(&fleet, "t-sam", &task, "update on Pool in the whole cluster");
+        allowed(&fleet, "t-pat", &task).unwrap();
+    }
 
     let bucket = |secret: &str| {
         let s3 = serde_json::json!({ "endpoint": "https://s3", "bucket": "vms", "access_key": secret, "secret_key": secret });
