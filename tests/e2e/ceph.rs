@@ -127,6 +127,146 @@ mod long {
         shows(&fleet, &["doctor"], "OSDMAP_FLAGS")
     }
 
+    /// A removal that fails is reported.
+    #[test]
+    fn real_qemu_a_full_pool_is_emptied() -> anyhow::Result<()> {
+        let (ceph, fleet) = start()?;
+        for vm in ["old", "kept"] {
+            fleet.line(&format!("vm create {vm} --memory 32 --disk image=disk,pool=ceph --start --wait"))?;
+            fleet.line(&format!("vm power-off {vm} --wait"))?;
+        }
+        let [old, kept] = [fleet.vm("old")?, fleet.vm("kept")?].map(|vm| format!("{}.vda", vm.metadata.uid));
+        let snapshot = format!("vms/dunlin/{kept}@keep");
+        ceph.admin(&format!(
+            "rbd snap create {snapshot}; rbd snap protect {snapshot}; rbd snap create vms/dunlin/{old}@one"
+        ))?;
+        ceph.admin("ceph osd pool set-quota vms max_bytes 1")?;
+        shows(&fleet, &["doctor"], "POOL_FULL")?;
+        fleet.line("vm delete old --wait")?;
+        fleet.line("vm delete kept --wait")?;
+        eventually("the image is removed", NOTICE_LIMIT, || {
+            let left =
+                ceph.admin("rados -p vms -N dunlin listomapkeys rbd_directory").map_err(|e| e.to_string())?;
+            (!left.contains(&old)).then_some(()).ok_or(left)
+        })?;
+        shows(&fleet, &["doctor"], &format!("vms/dunlin/{kept}: its snapshot keep is protected"))?;
+        ceph.admin(&format!("ceph osd pool set-quota vms max_bytes 0; rbd snap unprotect {snapshot}"))?;
+        only_images_are_left(&ceph)
+    }
+
+    #[test]
+    fn real_qemu_a_renamed_pool_is_recognised() -> anyhow::Result<()> {
+        let (ceph, fleet) = start()?;
+        fleet.line("vm create web --memory 32 --disk size=8,pool=ceph --start --wait")?;
+        fleet.line("vm power-off web --wait")?;
+        ceph.admin(
+            r#"ceph osd pool rename vms new
+               ceph auth caps client.dunlin mon 'profile rbd, allow r, allow command "osd blocklist"' mgr 'allow r' osd 'profile rbd pool=new'
+               ceph auth caps client.dunlin-qemu mon 'profile rbd' osd 'profile rbd pool=new namespace=dunlin'"#,
+        )?;
+        shows(&fleet, &["pool", "list", "-o", "wide"], "opening pool vms")?;
+        fleet.line(&format!("pool set ceph {}", ceph.options().replace("/vms ", "/new ")))?;
+        pool::ready_on(&fleet, "ceph", 2)?;
+        fleet.line("vm start web --wait").map(drop)
+    }
+
+    #[test]
+    fn real_qemu_a_template_is_recovered() -> anyhow::Result<()> {
+        let (ceph, fleet) = start()?;
+        fleet.create_ticking("web", "image=disk,pool=ceph", &[])?;
+        later(&fleet, 3)?;
+        let written = last(&fleet)?;
+        fleet.line("vm destroy web --wait")?;
+        fleet.line("template create site --vm web")?;
+        fleet.line("vm delete web --wait")?;
+        only_images_are_left(&ceph)?;
+        eventually("it is recorded", NOTICE_LIMIT, || {
+            let list = format!("rados -p vms -N dunlin-meta listomapkeys {}", uuid::Uuid::max());
+            let names = ceph.admin(&list).map_err(|e| e.to_string())?;
+            (names.contains("template.json") && names.contains("image.json")).then_some(()).ok_or(names)
+        })?;
+        fleet.line("pool set ceph --maintenance on")?;
+        fleet.line("template delete site")?;
+        fleet.line("pool forget ceph")?;
+        let stray = uuid::Uuid::new_v4().to_string();
+        ceph.admin(&format!("rbd create --size 1 vms/dunlin/{stray}.vda"))?;
+
+        fleet.line(&format!("pool create new {} --adopt --wait", ceph.options()))?;
+        let found = fleet.line("pool recover new --wait")?;
+        shows(&fleet, &["pool", "leftovers", "new"], &stray)?;
+        fleet.line(&format!("pool leftovers new --remove {stray}"))?;
+        only_images_are_left(&ceph)?;
+        fleet.line("vm create copy --template site --start --wait").context(found)?;
+        has_records(&ceph, &fleet, "copy", written)
+    }
+
+    /// A client that has written keeps the VM from starting for as long as it lives.
+    #[test]
+    fn real_qemu_an_open_image_is_not_given_to_a_second_guest() -> anyhow::Result<()> {
+        let (ceph, fleet) = start()?;
+        fleet.line("vm create web --memory 32 --disk size=8,pool=ceph --start --wait")?;
+        fleet.line("vm power-off web --wait")?;
+        let name = format!("{}.vda", fleet.vm("web")?.metadata.uid);
+        let mut qemu_io = std::process::Command::new("qemu-io");
+        qemu_io.args(["-f", "raw", "-c", "write 0 4k", "-c", "sleep 600000"]).arg(ceph.image(&name));
+        let other = dunlin_tests::Background::start(&mut qemu_io)?;
+        eventually("it has the lock", NOTICE_LIMIT, || {
+            let locks = ceph.admin(&format!("rbd lock list vms/dunlin/{name}")).map_err(|e| e.to_string())?;
+            locks.contains("client.").then_some(()).ok_or(locks)
+        })?;
+        fleet.line("vm start web")?;
+        shows(&fleet, &["vm", "show", "web", "-o", "json"], &format!("has vms/dunlin/{name} open"))?;
+        drop(other);
+        fleet.line("vm start web --wait")?;
+
+        fleet.line("vm power-off web --wait")?;
+        ceph.admin(&format!("rbd rename vms/dunlin/{name} vms/dunlin/away"))?;
+        for line in ["vm migrate web --pool backups --wait", "vm start web --wait"] {
+            let refused = fleet.line(line).err().context(line)?;
+            ensure!(format!("{refused:#}").contains(&format!(" vms/dunlin/{name}")), "{refused:#}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn real_qemu_a_guest_migrates_on_an_erasure_coded_pool() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+        let ceph = Ceph::start_with_osds(&fleet, 3)?;
+        ceph.admin(
+            "ceph osd erasure-code-profile set two k=2 m=1 crush-failure-domain=osd; ceph osd pool create data 8 8 erasure two
+             ceph osd pool set data allow_ec_overwrites true; ceph osd pool application enable data rbd
+             ceph osd pool set-quota data max_bytes 256M",
+        )?;
+        fleet.import_guest()?;
+        fleet.line(&format!("pool create ceph {} --data-pool data", ceph.options()))?;
+        shows(&fleet, &["pool", "list", "-o", "wide"], "cannot reach the data pool data")?;
+        ceph.admin(
+            r#"ceph auth caps client.dunlin mon 'profile rbd, allow r, allow command "osd blocklist"' mgr 'allow r' \
+                   osd 'profile rbd pool=vms, profile rbd pool=data'
+               ceph auth caps client.dunlin-qemu mon 'profile rbd' \
+                   osd 'profile rbd pool=vms namespace=dunlin, profile rbd pool=data namespace=dunlin'"#,
+        )?;
+        pool::ready_on(&fleet, "ceph", 2)?;
+        assert_eq!(fleet.json(&["pool", "show", "ceph"])?["status"]["room"]["total_mib"], 256);
+        let uid = fleet.create_ticking("web", "image=disk,pool=ceph,linked", &[])?.metadata.uid;
+        later(&fleet, 3)?;
+        ensure!(ceph.admin(&format!("rbd info vms/dunlin/{uid}.vda+linked"))?.contains("data_pool: data"));
+        fleet.line("vm migrate web --wait")?;
+        later(&fleet, last(&fleet)? + 3)?;
+        has_records(&ceph, &fleet, "web", last(&fleet)?)?;
+
+        let (folder, big) = (pool::share(&fleet, "nas", 2)?, "vm create big --memory 32 --start --wait");
+        fleet.line(&format!("{big} --disk size=512,pool=nas,format=raw"))?;
+        fleet.line("vm power-off big --wait")?;
+        std::fs::write(
+            folder.join(format!("volumes/{}/vda.raw", fleet.vm("big")?.metadata.uid)),
+            vec![1; 512 << 20],
+        )?;
+        let refused = fleet.line("vm migrate big --pool ceph --wait").err().context("it has moved")?;
+        ensure!(format!("{refused:#}").contains("the disk needs 512 MiB"), "{refused:#}");
+        Ok(())
+    }
+
     #[test]
     fn real_qemu_a_guest_outlasts_a_full_pool_and_a_lost_quorum() -> anyhow::Result<()> {
         let (ceph, fleet) = start()?;

@@ -28,11 +28,18 @@ pub struct Ceph {
 impl Ceph {
     /// Starts it at the address of the controllers.
     pub fn start(fleet: &Fleet) -> anyhow::Result<Self> {
+        Self::start_with_osds(fleet, 1)
+    }
+
+    /// The same with so many OSDs, and a monitor for each.
+    pub fn start_with_osds(fleet: &Fleet, count: usize) -> anyhow::Result<Self> {
         let endpoints = fleet.endpoints()?;
         let endpoint = endpoints.first().context("no controller")?.trim_start_matches("https://");
         let host = endpoint.rsplit_once(':').context("no port")?.0;
-        let mut ceph = Self::init(&[TcpListener::bind((host, 0))?.local_addr()?.to_string()])?;
-        ceph.run(0, Command::new("setpriv"))?;
+        let ports = (0..count).map(|_| TcpListener::bind((host, 0))).collect::<Result<Vec<_>, _>>()?;
+        let monitors = ports.into_iter().map(|port| Ok(port.local_addr()?.to_string()));
+        let mut ceph = Self::init(&monitors.collect::<anyhow::Result<Vec<_>>>()?)?;
+        (0..count).try_for_each(|machine| ceph.run(machine, Command::new("setpriv")))?;
         ceph.with_pool()
     }
 

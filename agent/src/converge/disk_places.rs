@@ -3,11 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use dunlin_model::VmId;
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::vm::Disk;
-use dunlin_model::{Name, VmId};
 use dunlin_storage::disks::disk_room::DiskRoom;
 use dunlin_storage::durable::in_time;
+use dunlin_storage::pool_kinds::directory::free_mib_max;
 use dunlin_storage::pools::bases;
 use dunlin_storage::volumes::{self, Destination, VolumeError, pooled};
 
@@ -47,7 +48,7 @@ impl Host {
             io::Result::Ok((is_there, new.exists()?, stays))
         };
         let (is_there, is_taken, stays) =
-            in_time(look_at).await.map_err(|e| format!("{}: {e}", from.display()))?;
+            in_time(look_at).await.map_err(|e| format!("{}: {e}", self.stored(&from)))?;
         if let Some(why) = stays {
             return Err(why);
         }
@@ -67,14 +68,13 @@ impl Host {
             || look.record.pooled.contains(&from)
             || disk.pool.is_none() && look.record.volumes.contains_key(&disk.name);
         if !is_there && was_made && !(is_handed_over && is_taken) {
-            return Err(format!("{} is missing", from.display()));
+            return Err(format!("{} is missing", self.stored(&from)));
         }
         if is_taken && !is_handed_over {
-            return Err(format!("{} already exists; move it away first", to.display()));
+            return Err(format!("{} already exists; move it away first", self.stored(&to)));
         }
-        // Nothing tells in advance what the copy from or to block storage takes.
-        if is_there && !is_handed_over && !self.involves_block_storage(moving) {
-            self.refuse_full(&from, moving.to.as_ref()).await?;
+        if is_there && !is_handed_over {
+            self.refuse_full(&from, moving).await?;
         }
         let (from, whole, switched) = (is_there.then_some(from), is_handed_over, is_handed_over);
         Ok(DiskCopy { from, to, live, whole, switched, called_off: None })
@@ -132,23 +132,44 @@ impl Host {
         Ok(())
     }
 
-    /// Refuses storage that has no room for the file.
-    async fn refuse_full(&self, file: &Path, pool: Option<&Name>) -> Result<(), String> {
-        let folder = match pool {
+    /// Refuses storage that has no room for the copy of the disk with this file.
+    async fn refuse_full(&self, file: &Path, moving: &DiskMoveOrder) -> Result<(), String> {
+        let Some(needs) = self.taken_bytes(file, &moving.disk).await? else { return Ok(()) };
+        let needs_mib = needs >> 20;
+        let folder = match &moving.to {
+            Some(pool) if self.pools.is_block_storage(Some(pool)) => {
+                let seen =
+                    self.pools.seen.borrow().get(pool).filter(|seen| seen.total_mib > 0).map(free_mib_max);
+                let Some(free_mib) = seen.filter(|free_mib| needs_mib > *free_mib) else { return Ok(()) };
+                return Err(format!(
+                    "the disk needs {needs_mib} MiB, but at most {free_mib} MiB are free in pool {pool}"
+                ));
+            }
             Some(pool) => self.pools.directory(pool)?,
             None => self.volumes.sockets(),
         };
-        let (file, place) = (file.to_owned(), folder.clone());
-        let measure = move || io::Result::Ok((bases::taken_bytes(&file)?, DiskRoom::of(&place)?));
-        let failed = |e: io::Error| format!("{}: {e}", folder.display());
-        let (needs, room) = in_time(measure).await.map_err(failed)?;
+        let place = folder.clone();
+        let room =
+            in_time(move || DiskRoom::of(&place)).await.map_err(|e| format!("{}: {e}", folder.display()))?;
         if needs <= room.spare_bytes() {
             return Ok(());
         }
-        let (needs_mib, free_mib, kept_mib) = (needs >> 20, room.free_bytes >> 20, room.reserve_bytes >> 20);
+        let (free_mib, kept_mib) = (room.free_bytes >> 20, room.reserve_bytes >> 20);
         Err(format!(
             "the disk needs {needs_mib} MiB, but only {free_mib} MiB are free in {}, of which {kept_mib} MiB are reserved",
             folder.display()
         ))
+    }
+
+    async fn taken_bytes(&self, file: &Path, disk: &Disk) -> Result<Option<u64>, String> {
+        if self.pools.is_block_storage(disk.pool.as_ref()) {
+            let pool = self.volumes.pool(&self.pools, disk.pool.as_ref());
+            return pool.taken_bytes(&pool.at(disk, file)).await.map_err(|e| e.to_string());
+        }
+        let own = file.to_owned();
+        in_time(move || bases::taken_bytes(&own))
+            .await
+            .map(Some)
+            .map_err(|e| format!("{}: {e}", file.display()))
     }
 }

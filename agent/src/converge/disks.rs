@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use dunlin_drivers::hypervisor::LaunchDisk;
 use dunlin_model::vm::{Boot, Disk, VmSpec};
-use dunlin_storage::volumes::Need;
+use dunlin_storage::volumes::{Holders, Need, Room, VolumeError};
 use tokio_util::sync::CancellationToken;
 
 use super::execute::Trouble;
@@ -51,6 +51,45 @@ impl Host {
         let ready = self.volumes.prepare(need, &self.images, &|_| {}).await?;
         self.note_disks(desired.vm, &ready).await?;
         Ok(ready.disks)
+    }
+
+    /// Refuses to give the VM's guest disks that another guest has open, such as one of a cluster that had the pool before.
+    pub(super) async fn refuse_held(&self, look: &Look, disks: &[Disk]) -> Result<(), VolumeError> {
+        let is_recovered = look.desired.as_ref().is_some_and(|desired| !desired.restored_disks.is_empty());
+        let holders = if is_recovered { Holders::Any } else { Holders::Writers };
+        let (made, vm) = (self.made_in_pools(look), look.record.vm);
+        let is_exclusive = |disk: &&Disk| !disk.read_only && !disk.shareable;
+        for disk in
+            disks.iter().filter(is_exclusive).filter(|disk| self.pools.is_block_storage(disk.pool.as_ref()))
+        {
+            let mut forms = vec![self.volumes.locate(&self.pools, vm, disk)?];
+            if is_recovered && !disk.linked {
+                // It is a full disk by its spec, whatever its volume is.
+                forms.push(self.volumes.locate(&self.pools, vm, &Disk { linked: true, ..disk.clone() })?);
+            }
+            let pool = self.volumes.pool(&self.pools, disk.pool.as_ref());
+            for volume in
+                forms.iter().filter(|volume| is_recovered || !disk.is_own() || made.contains(&volume.path))
+            {
+                if let Some(holder) = pool.holder(volume, holders).await? {
+                    return Err(VolumeError::Held { disk: disk.name.clone(), holder });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Extends the volume in block storage that a halted guest has filled. If that fails, the guest is halted again.
+    pub(super) async fn extend_full_disk(&self, look: &Look) {
+        let halted = look.guest.as_ref().and_then(|guest| guest.halted.as_ref());
+        let is_full = |disk: &&Disk| halted.is_some_and(|halted| halted.halt.has_filled(disk.name.as_str()));
+        let full = look.desired.iter().flat_map(|desired| &desired.spec.disks).find(is_full);
+        let Some(disk) = full.filter(|disk| self.pools.is_block_storage(disk.pool.as_ref())) else { return };
+        let (vm, pool) = (look.record.vm, self.volumes.pool(&self.pools, disk.pool.as_ref()));
+        let extend = async { pool.reserve(&self.volumes.locate(&self.pools, vm, disk)?, Room::More).await };
+        if let Err(error) = extend.await {
+            tracing::warn!(%vm, disk = %disk.name, %error, "could not extend a full volume");
+        }
     }
 
     /// The VM's files in storage pools that have to exist, according to the journal or the leader.

@@ -146,6 +146,7 @@ impl Host {
     async fn make_disk(&self, look: &Look, spec: &VmSpec, name: &Name) -> Result<Device, Trouble> {
         let missing = || Trouble::NotYet(format!("disk {name} is no longer in the VM's spec"));
         let wanted = spec.disks.iter().find(|disk| disk.name == *name).cloned().ok_or_else(missing)?;
+        self.refuse_held(look, std::slice::from_ref(&wanted)).await?;
         let made = self.make_disks(look, vec![wanted], &CancellationToken::new()).await?;
         let (all, key) = (spec.device_addresses(), disk_key(name));
         let port = all.ports.get(&key).or_else(|| all.targets.get(&key)).copied();

@@ -32,6 +32,12 @@ impl Stored {
     }
 }
 
+impl std::fmt::Display for Stored {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.pool.native_name(&self.path).display().fmt(f)
+    }
+}
+
 impl Host {
     pub(super) fn stored(&self, path: &Path) -> Stored {
         Stored {

@@ -170,6 +170,8 @@ impl Starting<'_> {
         if receiving {
             host.make_targets(vm, desired.incarnation, spec, sizes).await?;
             Box::pin(host.make_volume_targets(look, spec, sizes)).await?;
+        } else {
+            Box::pin(host.refuse_held(look, &spec.disks)).await?;
         }
         // Before the disks: one that comes from a backup brings the firmware state of then, which takes precedence.
         Box::pin(host.take_firmware(vm, spec, look, mode)).await?;

@@ -132,6 +132,7 @@ pub(super) async fn convert_from(
     let late = |_| fail(verb, Deadline, format!("no progress for {} h", COPY_DEADLINE.as_secs() / 3600));
     let (status, words) =
         unless_stalled(COPY_DEADLINE, || pid, follow(child, tell)).await.map_err(late)?.map_err(failed)?;
+    let words = if words.is_empty() { format!("qemu-img has ended with {status}") } else { words };
     if status.success() { Ok(()) } else { Err(fail(verb, Refused, words)) }
 }
 

@@ -24,6 +24,9 @@ pub struct CephPool {
     pub monitors: Vec<String>,
     /// Name of the pool in Ceph.
     pub pool: String,
+    /// Pool in Ceph for the data of new images, such as an erasure-coded one. None: `rbd_default_data_pool` of `pool`, or `pool` itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_pool: Option<String>,
     /// RBD namespace of the images. Leases and firmware state are in `NAMESPACE-meta`.
     #[serde(default = "CephPool::default_namespace")]
     pub namespace: String,
@@ -81,6 +84,7 @@ impl CephPool {
             ));
         }
         validate_name("pool", &self.pool)?;
+        self.data_pool.iter().try_for_each(|name| validate_name("data_pool", name))?;
         if self.namespace.ends_with("-meta") {
             return Err(Invalid::new(
                 "namespace",
@@ -159,7 +163,7 @@ impl FromStr for CephPool {
         let monitors = monitors.split([',', ';', ' ']).filter(|monitor| !monitor.is_empty());
         let monitors = monitors.map(|monitor| monitor.trim_start_matches("v2:").to_owned()).collect();
         let auth = DiskAuth { user: String::new(), password: None };
-        let found = Self { monitors, pool, namespace, guest_auth: auth.clone(), auth };
+        let found = Self { monitors, pool, data_pool: None, namespace, guest_auth: auth.clone(), auth };
         found.validate_address().map(|()| found)
     }
 }

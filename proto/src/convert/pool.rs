@@ -76,7 +76,7 @@ mod ceph {
     use crate::convert::{Wire, missing, read};
     use crate::v1;
 
-    records!(CephPool { monitors, pool, namespace, auth, guest_auth });
+    records!(CephPool { monitors, pool, data_pool, namespace, auth, guest_auth });
 }
 
 mod san {

@@ -108,6 +108,9 @@ pub struct CreateArgs {
     password_file: Option<PathBuf>,
     #[command(flatten)]
     keyrings: KeyringArgs,
+    /// Ceph pool for the data of the RBD images, such as an erasure-coded one
+    #[arg(long, value_name = "POOL", requires = "ceph")]
+    data_pool: Option<String>,
     /// Erase whatever the LUN holds
     #[arg(long, requires = "san", conflicts_with = "adopt")]
     wipe: bool,
@@ -170,7 +173,8 @@ impl CreateArgs {
     fn pool(self) -> Result<Pool, Failure> {
         let auth = server::login(self.user.as_deref(), self.password_file.as_deref())?;
         let Self { name, place, mount_options, description, adopt, trust_locks, lock_timeout_s, .. } = self;
-        let Place { path, nfs, iscsi, mut ceph, san, s3 } = place;
+        let Place { path, nfs, iscsi, ceph, san, s3 } = place;
+        let mut ceph = ceph.map(|pool| CephPool { data_pool: self.data_pool, ..pool });
         self.keyrings.read(ceph.is_some())?.apply(&mut ceph);
         let san = san.map(|wwid| SanLun { wwid: SanLun::canonical_wwid(&wwid), wipe: self.wipe });
         let nfs = nfs.map(|share| NfsShare { options: mount_options.unwrap_or_default(), ..share });

@@ -107,6 +107,9 @@ impl Ceph {
             ErrorKind::AlreadyExists,
             client.rbd(&["namespace", "create", &client.namespace()]).run().await,
         )?;
+        // Removing an image needs this object, and a full pool could not create it.
+        let trash = client.rados_in(&self.pool.namespace, &["create", "rbd_trash"]);
+        unless(ErrorKind::AlreadyExists, trash.run().await)?;
         if old.is_some() {
             unless(ErrorKind::NotFound, client.rados(&["rm", MARKER]).run().await)?;
         }
@@ -117,19 +120,10 @@ impl Ceph {
 
     /// A guest that breaks out of its VM has QEMU's key, and must not be able to forge leases with it.
     async fn probe_guest_key(&self) -> io::Result<()> {
-        let CephPool { pool, namespace, guest_auth, .. } = &self.pool;
-        let (guest, user) = (Client::guest_of(&self.pool), &guest_auth.user);
-        let reaches = async |namespace: String| {
-            let probed =
-                unless(ErrorKind::NotFound, guest.rados_in(&namespace, &["stat", MARKER]).run().await);
-            let probed = unless(ErrorKind::PermissionDenied, probed);
-            probed
-                .map(|allowed| allowed.is_some())
-                .map_err(|e| io::Error::other(format!("client.{user}: {e}")))
-        };
-        let problem = match tokio::try_join!(reaches(namespace.clone()), reaches(self.pool.meta_namespace()))?
-        {
-            (true, false) => return Ok(()),
+        let (CephPool { pool, namespace, .. }, guest) = (&self.pool, Client::guest_of(&self.pool));
+        let meta = self.pool.meta_namespace();
+        let problem = match tokio::try_join!(reaches(guest, namespace), reaches(guest, &meta))? {
+            (true, false) => return self.probe_data_pool().await,
             (false, _) => "cannot reach the images",
             (true, true) => "can reach the leases",
         };
@@ -137,4 +131,29 @@ impl Ceph {
             "the guests' key {problem}; create a user for it with `ceph auth get-or-create client.NAME mon 'profile rbd' osd 'profile rbd pool={pool} namespace={namespace}'`"
         )))
     }
+
+    /// A guest that cannot write to the data pool would start, and halt at its first write.
+    async fn probe_data_pool(&self) -> io::Result<()> {
+        let data = CephPool { pool: status::data_pool(&self.pool).await?, ..self.pool.clone() };
+        let (pool, namespace) = (&data.pool, &data.namespace);
+        let limited = format!(" namespace={namespace}");
+        for (client, limit) in [(Client::of(&data), ""), (Client::guest_of(&data), &limited)] {
+            if *pool != self.pool.pool && !reaches(client, namespace).await? {
+                return Err(io::Error::other(format!(
+                    "client.{} cannot reach the data pool {pool}; add `profile rbd pool={pool}{limit}` to its osd caps with `ceph auth caps`",
+                    client.user()
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// May the client read objects in this namespace of its pool?
+async fn reaches(client: Client<'_>, namespace: &str) -> io::Result<bool> {
+    let probed = unless(ErrorKind::NotFound, client.rados_in(namespace, &["stat", MARKER]).run().await);
+    let allowed = unless(ErrorKind::PermissionDenied, probed);
+    allowed
+        .map(|allowed| allowed.is_some())
+        .map_err(|e| io::Error::other(format!("client.{}: {e}", client.user())))
 }

@@ -216,6 +216,14 @@ pub enum VolumeError {
         /// The size of a sector, bytes.
         sector_bytes: u64,
     },
+    /// Another guest may have the volume open.
+    #[error("disk {disk} is in use: {holder}; stop that guest, or switch its host off")]
+    Held {
+        /// The disk.
+        disk: Name,
+        /// Who has it.
+        holder: String,
+    },
     /// The kind of pool does not have this verb.
     #[error("this kind of storage pool cannot {0} volumes")]
     Unsupported(&'static str),
@@ -252,12 +260,14 @@ impl VolumeError {
             Self::Image(image) => image.is_transient(),
             Self::Backup { source, .. } => matches!(**source, BackupError::Io { .. }),
             Self::InPool { source, .. } => source.is_transient(),
-            Self::GivenUp | Self::Copy(_) | Self::Pool { .. } | Self::Silent { .. } => true,
+            Self::GivenUp | Self::Held { .. } | Self::Copy(_) | Self::Pool { .. } | Self::Silent { .. } => {
+                true
+            }
             // Somebody may bring the file back.
             Self::NoFile { .. } => true,
             // The server of the file may be back by then.
             Self::Io { source, .. } | Self::NotExtended { source, .. } => {
-                source.kind() == io::ErrorKind::TimedOut
+                matches!(source.kind(), io::ErrorKind::TimedOut | io::ErrorKind::Interrupted)
             }
             _ => false,
         }

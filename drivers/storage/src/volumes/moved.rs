@@ -43,12 +43,14 @@ impl Volumes {
             places.extend(moved.map(|moved| (verbs, moved.path)));
         }
         let look = move || {
-            Ok(places.into_iter().find_map(|(verbs, path)| verbs.has(&path).unwrap_or(false).then_some(path)))
+            Ok(places.into_iter().find_map(|(verbs, path)| {
+                verbs.has(&path).unwrap_or(false).then(|| verbs.native_name(&path))
+            }))
         };
         // The share of another pool may not answer: nobody knows then what is there.
         let found = durable::in_time(look).await;
         let found = found.map_err(|source| VolumeError::Io { disk: disk.name.to_string(), source })?;
-        let path = path.to_owned();
+        let path = self.pool(need.pools, disk.pool.as_ref()).native_name(path);
         let here = |found: &PathBuf| format!("move {} there", found.display());
         match (found, volume) {
             (None, _) if is_unsure && !is_known => refuse_hidden(need, disk).await,

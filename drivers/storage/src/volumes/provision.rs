@@ -59,7 +59,8 @@ impl Volumes {
     /// Refuses to create a volume that has had data.
     async fn refuse_lost(&self, need: Need<'_>, volume: &Volume) -> Result<(), VolumeError> {
         let Volume { disk, path, .. } = volume;
-        let lost = || Err(VolumeError::Lost { disk: disk.name.clone(), path: path.clone() });
+        let name = || self.pool(need.pools, disk.pool.as_ref()).native_name(path);
+        let lost = || Err(VolumeError::Lost { disk: disk.name.clone(), path: name() });
         let had_data = match disk.pool {
             // The destination of a migration creates nothing in a pool: the guest has its disk already.
             Some(_) => need.receiving || need.pooled.contains(path),

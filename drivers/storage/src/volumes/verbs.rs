@@ -89,6 +89,17 @@ pub enum Room {
     Snapshot,
     /// A size of so many bytes.
     Size(u64),
+    /// More than it has, because its guest has run out of room.
+    More,
+}
+
+/// Which other clients of a volume keep a guest from opening it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holders {
+    /// Those that have written. The cluster's own backups and copies may read it meanwhile.
+    Writers,
+    /// All. No guest of this cluster has had the volume yet.
+    Any,
 }
 
 /// Receives the progress of a copy, percent.
@@ -111,6 +122,11 @@ pub trait VolumeVerbs: std::fmt::Debug + Send + Sync {
         Volume::file(disk, path.to_owned())
     }
 
+    /// What the storage's own tools call the volume with this path, for messages.
+    fn native_name(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
+
     /// Whether there is a volume with this path. It blocks.
     fn has(&self, path: &Path) -> io::Result<bool> {
         path.try_exists()
@@ -119,6 +135,16 @@ pub trait VolumeVerbs: std::fmt::Debug + Send + Sync {
     /// Whether a guest on any host has the volume with this path open. It blocks.
     fn is_open(&self, path: &Path) -> io::Result<bool> {
         disk_lock::is_open(path)
+    }
+
+    /// Describes a client that has the volume open and is alive. The default is for storage whose own locks refuse a second guest.
+    async fn holder(&self, _volume: &Volume, _holders: Holders) -> Result<Option<String>, VolumeError> {
+        Ok(None)
+    }
+
+    /// The room that a copy of a volume in block storage takes. None: it is not known.
+    async fn taken_bytes(&self, _volume: &Volume) -> Result<Option<u64>, VolumeError> {
+        Ok(None)
     }
 
     /// Set if the pool keeps images as volumes.

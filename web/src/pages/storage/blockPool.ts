@@ -21,6 +21,7 @@ const monitorsOf = (text: string): string[] =>
 export const cephOf = (values: Values): Pool["spec"]["ceph"] => ({
   monitors: monitorsOf(values.text("monitors")),
   pool: values.text("pool"),
+  data_pool: values.optional("data_pool"),
   namespace: values.optional("namespace"),
   auth: loginOf(values, "agent"),
   guest_auth: loginOf(values, "guest"),

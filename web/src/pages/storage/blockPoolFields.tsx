@@ -45,7 +45,7 @@ export const CephFields = ({ ceph }: Pool["spec"]): ReactNode => (
       required
     />
     <Row>
-      <Input name="pool" label="Ceph pool" defaultValue={ceph?.pool} readOnly={!!ceph} required />
+      <Input name="pool" label="Ceph pool" defaultValue={ceph?.pool} required />
       <Input
         name="namespace"
         label="RBD namespace"
@@ -54,6 +54,12 @@ export const CephFields = ({ ceph }: Pool["spec"]): ReactNode => (
         readOnly={!!ceph}
       />
     </Row>
+    <Input
+      name="data_pool"
+      label="Data pool"
+      hint="For erasure coding. New images keep their data there."
+      defaultValue={ceph?.data_pool ?? ""}
+    />
     <LoginFields field="auth" ceph={ceph} />
     <LoginFields field="guest_auth" ceph={ceph} />
   </>

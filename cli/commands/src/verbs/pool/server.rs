@@ -25,9 +25,12 @@ pub(super) struct ServerArgs {
     /// New address of the iSCSI target
     #[arg(long, value_name = "iscsi://HOST[:PORT]/TARGET")]
     iscsi: Option<IscsiTarget>,
-    /// New monitors of the Ceph pool
+    /// New monitors of the Ceph pool, or its new name after `ceph osd pool rename`
     #[arg(long, value_name = "MONITOR,.../POOL[/NAMESPACE]")]
     ceph: Option<CephPool>,
+    /// Ceph pool for the data of new RBD images
+    #[arg(long, value_name = "POOL")]
+    data_pool: Option<String>,
     /// CHAP user name for the iSCSI target
     #[arg(long, requires = "password_file")]
     user: Option<String>,
@@ -47,9 +50,9 @@ impl ServerArgs {
             let problem = "applies only to NFS pools";
             return Err(Invalid::new("--mount-options", problem, "a pool that was created with --nfs"));
         }
-        if self.ceph.is_some() && pool.ceph.is_none() {
+        if (self.ceph.is_some() || self.data_pool.is_some()) && pool.ceph.is_none() {
             return Err(Invalid::new(
-                "--ceph",
+                if self.ceph.is_some() { "--ceph" } else { "--data-pool" },
                 "applies only to Ceph pools",
                 "a pool that was created with --ceph",
             ));
@@ -71,7 +74,11 @@ impl ServerArgs {
             share.options.clone_from(options);
         }
         if let (Some(new), Some(ceph)) = (&self.ceph, &mut spec.ceph) {
-            *ceph = CephPool { auth: ceph.auth.clone(), guest_auth: ceph.guest_auth.clone(), ..new.clone() };
+            let CephPool { monitors, pool, namespace, .. } = new.clone();
+            *ceph = CephPool { monitors, pool, namespace, ..ceph.clone() };
+        }
+        if let Some(ceph) = spec.ceph.as_mut().filter(|_| self.data_pool.is_some()) {
+            ceph.data_pool.clone_from(&self.data_pool);
         }
         if let Some(target) = &self.iscsi {
             let auth = spec.iscsi.take().and_then(|before| before.auth);

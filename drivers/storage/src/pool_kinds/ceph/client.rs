@@ -21,6 +21,9 @@ pub const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 /// Longest message of a program that is passed on, characters.
 const MESSAGE_CHARS_MAX: usize = 512;
 
+/// The Python that has Ceph's modules, as for the program `ceph`.
+const PYTHON: &str = "/usr/bin/python3";
+
 /// A client of a pool, with one of its logins.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
@@ -43,6 +46,10 @@ impl<'a> Client<'a> {
         Self { pool, auth: &pool.guest_auth }
     }
 
+    pub fn user(&self) -> &str {
+        &self.auth.user
+    }
+
     /// The name by which `rbd` knows an image.
     pub fn spec(&self, image: &str) -> String {
         format!("{}/{image}", self.namespace())
@@ -55,6 +62,21 @@ impl<'a> Client<'a> {
 
     pub fn rbd(&self, args: &[&str]) -> Request {
         self.request("rbd", args)
+    }
+
+    /// A verb of `librbd.py`, with the name of an image if it takes one.
+    pub fn librbd(&self, args: &[&str]) -> Request {
+        let mut command = Command::new(PYTHON);
+        command.args([
+            "-I",
+            "-c",
+            include_str!("librbd.py"),
+            &self.auth.user,
+            &self.pool.pool,
+            &self.pool.namespace,
+        ]);
+        command.args(args);
+        self.configured(command)
     }
 
     /// `rados` in the namespace that guests cannot reach.
@@ -71,6 +93,13 @@ impl<'a> Client<'a> {
     }
 
     fn request(&self, program: &str, args: &[&str]) -> Request {
+        let mut command = Command::new(program);
+        // The host's own config may be that of another Ceph cluster.
+        command.args(["--conf", "/dev/null", "--id", &self.auth.user]).args(args);
+        self.configured(command)
+    }
+
+    fn configured(&self, mut command: Command) -> Request {
         let monitors: Vec<String> = self.pool.servers().iter().map(ToString::to_string).collect();
         let settings = format!(
             "--mon-host={} --key={} --keyring=/dev/null --client-mount-timeout={CONNECT_TIMEOUT_S} \
@@ -78,9 +107,6 @@ impl<'a> Client<'a> {
             monitors.join(","),
             self.auth.password.as_ref().map_or("", Secret::expose),
         );
-        let mut command = Command::new(program);
-        // The host's own config may be that of another Ceph cluster.
-        command.args(["--conf", "/dev/null", "--id", &self.auth.user]).args(args);
         command.env("CEPH_ARGS", settings).env("LC_ALL", "C");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         Request(command)
@@ -111,7 +137,17 @@ impl Request {
     /// Runs the program and parses its response.
     pub async fn json<T: DeserializeOwned>(mut self) -> io::Result<T> {
         self.0.args(["--format", "json"]);
+        self.parsed().await
+    }
+
+    /// The same for a program that prints JSON anyway.
+    pub async fn parsed<T: DeserializeOwned>(self) -> io::Result<T> {
         Ok(serde_json::from_slice(&self.run().await?)?)
+    }
+
+    /// The same on this thread.
+    pub fn parsed_blocking<T: DeserializeOwned>(self) -> io::Result<T> {
+        Ok(serde_json::from_slice(&self.run_blocking()?)?)
     }
 
     /// Gives the program a file as its stdin, for `run_blocking`.
@@ -149,6 +185,11 @@ fn timed_out() -> io::Error {
 fn stdout_of(output: Output) -> io::Result<Vec<u8>> {
     if output.status.success() {
         Ok(output.stdout)
+    } else if output.status.code().is_none() {
+        Err(io::Error::new(
+            ErrorKind::Interrupted,
+            format!("a program of Ceph has crashed ({})", output.status),
+        ))
     } else if output.stdout.starts_with(b"No such key") {
         Err(ErrorKind::NotFound.into())
     } else {
@@ -161,7 +202,10 @@ fn error_of(stderr: &str) -> io::Error {
     if stderr.contains("handle_auth_bad_method") || stderr.contains("failed to decode key") {
         return io::Error::other("Ceph refuses the user or its key");
     }
-    if stderr.contains("still has watchers") {
+    if stderr.contains("ModuleNotFoundError") {
+        return not_started(&io::Error::other("Python lacks the modules rados and rbd"));
+    }
+    if stderr.contains("(16) Device or resource busy: error removing image") {
         return io::Error::new(
             ErrorKind::ResourceBusy,
             "a client has the image open, or died within the last 30 s",

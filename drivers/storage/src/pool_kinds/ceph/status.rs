@@ -76,14 +76,26 @@ struct Check {
 
 async fn request(pool: &CephPool, uid: PoolId) -> io::Result<HostPool> {
     let client = Client::of(pool);
-    let (usage, health): (Usage, Health) =
-        tokio::try_join!(client.ceph(&["df", "detail"]).json(), client.ceph(&["health"]).json())?;
-    let stats = usage.pools.into_iter().find(|one| one.name == pool.pool).map(|one| one.stats);
+    let (usage, health, data_pool): (Usage, Health, _) = tokio::try_join!(
+        client.ceph(&["df", "detail"]).json(),
+        client.ceph(&["health"]).json(),
+        data_pool(pool)
+    )?;
+    let stats = usage.pools.into_iter().find(|one| one.name == data_pool).map(|one| one.stats);
     let (total_mib, free_mib) = room_mib(&stats.unwrap_or_default());
     // Only the codes: the messages have counters that change every second.
     let failed = health.checks.into_iter().filter(|(_, check)| !check.muted);
     let warnings = failed.map(|(code, check)| format!("Ceph reports {}: {code}", check.severity)).collect();
     Ok(HostPool { total_mib, free_mib, warnings, ..HostPool::new(uid) })
+}
+
+/// The pool that gets the data of new images.
+pub(super) async fn data_pool(pool: &CephPool) -> io::Result<String> {
+    let named = match &pool.data_pool {
+        None => Client::of(pool).librbd(&["data_pool"]).parsed().await?,
+        named => named.clone(),
+    };
+    Ok(named.unwrap_or_else(|| pool.pool.clone()))
 }
 
 /// Size and free space.

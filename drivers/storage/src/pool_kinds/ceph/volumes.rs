@@ -7,8 +7,9 @@
 //!  NAME+draft.<writer>.<random>   any of these until it is complete
 //! ```
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,14 +18,13 @@ use dunlin_model::VmId;
 use dunlin_model::ceph::CephPool;
 use dunlin_model::vm::{Disk, DiskFormat};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use uuid::Uuid;
 
-use super::client::{Client, unless};
+use super::client::{Client, Request, unless};
 use crate::pools::{Pools, ceph_path};
 use crate::volumes::{
-    ChangeTracking, KeptImages, OnProgress, SnapshotMethod, Source, Volume, VolumeError, VolumeVerbs,
-    convert, standalone,
+    ChangeTracking, Holders, KeptImages, OnProgress, SnapshotMethod, Source, Volume, VolumeError,
+    VolumeVerbs, convert, standalone,
 };
 use crate::{DirLock, durable};
 
@@ -44,13 +44,9 @@ const CLIENT_PROBES_MAX: u32 = 20;
 pub(crate) struct Rbd(pub(crate) CephPool);
 
 #[derive(Deserialize)]
-struct Info {
-    size: u64,
-}
-
-#[derive(Deserialize)]
-struct Status {
-    watchers: Vec<IgnoredAny>,
+struct ImageClient {
+    address: String,
+    has_lock: bool,
 }
 
 fn image_of(path: &Path) -> &str {
@@ -73,15 +69,31 @@ impl VolumeVerbs for Rbd {
         Volume { network: Some(network), ..Volume::file(&disk, path.to_owned()) }
     }
 
+    fn native_name(&self, path: &Path) -> PathBuf {
+        self.spec(path).into()
+    }
+
     fn has(&self, path: &Path) -> io::Result<bool> {
-        Ok(unless(ErrorKind::NotFound, self.client().rbd(&["info", &self.spec(path)]).run_blocking())?
-            .is_some())
+        Ok(unless(ErrorKind::NotFound, self.on_image("size", path).run_blocking())?.is_some())
     }
 
     fn is_open(&self, path: &Path) -> io::Result<bool> {
-        let status = self.client().rbd(&["status", "--format", "json", &self.spec(path)]).run_blocking();
-        let Some(status) = unless(ErrorKind::NotFound, status)? else { return Ok(false) };
-        Ok(!serde_json::from_slice::<Status>(&status)?.watchers.is_empty())
+        let watchers = unless(ErrorKind::NotFound, self.on_image("watchers", path).parsed_blocking::<u64>())?;
+        Ok(watchers.is_some_and(|count| count > 0))
+    }
+
+    /// A client takes the lock at its first write. Before that it cannot be told from one that reads a snapshot.
+    async fn holder(&self, volume: &Volume, holders: Holders) -> Result<Option<String>, VolumeError> {
+        let clients = self.on_image("clients", &volume.path).parsed::<Vec<ImageClient>>().await;
+        let clients = unless(ErrorKind::NotFound, clients).map_err(|e| volume.io_error(e))?;
+        let holder = clients.into_iter().flatten().find(|client| client.has_lock || holders == Holders::Any);
+        Ok(holder
+            .map(|client| format!("Ceph client {} has {} open", client.address, self.spec(&volume.path))))
+    }
+
+    async fn taken_bytes(&self, volume: &Volume) -> Result<Option<u64>, VolumeError> {
+        // A large image may take too long to measure, and its move must not depend on that.
+        Ok(self.on_image("taken", &volume.path).parsed().await.ok())
     }
 
     fn images(&self) -> Option<&dyn KeptImages> {
@@ -93,12 +105,12 @@ impl VolumeVerbs for Rbd {
     }
 
     async fn exists(&self, volume: &Volume) -> Result<bool, VolumeError> {
-        let info = unless(ErrorKind::NotFound, self.info(volume).await);
-        Ok(info.map_err(|e| volume.io_error(e))?.is_some())
+        let size = unless(ErrorKind::NotFound, self.on_image("size", &volume.path).run().await);
+        Ok(size.map_err(|e| volume.io_error(e))?.is_some())
     }
 
     async fn size_bytes(&self, volume: &Volume) -> Result<Option<u64>, VolumeError> {
-        Ok(Some(self.info(volume).await.map_err(|e| volume.io_error(e))?.size))
+        self.on_image("size", &volume.path).parsed().await.map(Some).map_err(|e| volume.io_error(e))
     }
 
     fn snapshot(&self, volume: &LaunchDisk) -> SnapshotMethod {
@@ -205,29 +217,44 @@ impl Rbd {
 
     /// The images whose names begin so. It blocks.
     pub(super) fn list(&self, prefix: &str) -> io::Result<Vec<String>> {
-        let names = self.client().rbd(&["list", &self.client().namespace()]).run_blocking()?;
-        Ok(String::from_utf8_lossy(&names)
-            .lines()
-            .filter(|name| name.starts_with(prefix))
-            .map(str::to_owned)
-            .collect())
+        let mut names: Vec<String> = self.client().librbd(&["list"]).parsed_blocking()?;
+        names.retain(|name| name.starts_with(prefix));
+        Ok(names)
     }
 
-    async fn info(&self, volume: &Volume) -> io::Result<Info> {
-        self.client().rbd(&["info", &self.spec(&volume.path)]).json().await
+    /// The VMs and volumes that have images. It blocks.
+    pub(crate) fn owners(&self) -> io::Result<BTreeSet<Uuid>> {
+        Ok(self.list("")?.iter().filter_map(|image| image.split_once('.')?.0.parse().ok()).collect())
+    }
+
+    /// Has a client an image of this owner open? It blocks.
+    pub(crate) fn is_in_use(&self, owner: Uuid) -> io::Result<bool> {
+        let images = self.list(&format!("{owner}."))?;
+        images.iter().try_fold(false, |found, image| Ok(found || self.is_open(Path::new(image))?))
+    }
+
+    fn on_image(&self, verb: &str, path: &Path) -> Request {
+        self.client().librbd(&[verb, image_of(path)])
+    }
+
+    /// Runs `rbd` to create an image.
+    async fn run_creation(&self, args: &[&str]) -> io::Result<()> {
+        let data_pool = self.0.data_pool.iter().flat_map(|pool| ["--data-pool", pool]);
+        self.client().rbd(&args.iter().copied().chain(data_pool).collect::<Vec<_>>()).run().await.map(drop)
     }
 
     async fn create_empty(&self, draft: &Volume, bytes: u64) -> io::Result<()> {
         let features = if draft.disk.shareable { SHAREABLE_FEATURES } else { FEATURES };
         let args =
             ["create", "--image-feature", features, "--size", &format!("{bytes}B"), &self.spec(&draft.path)];
-        self.client().rbd(&args).run().await.map(drop)
+        self.run_creation(&args).await
     }
 
     async fn create_clone(&self, draft: &Volume, image: &Path) -> io::Result<()> {
         let (client, base, spec) =
             (self.client(), format!("{}@{BASE}", self.spec(image)), self.spec(&draft.path));
-        let clone = || client.rbd(&["clone", "--rbd-default-clone-format", "2", &base, &spec]).run();
+        let args = ["clone", "--rbd-default-clone-format", "2", &base, &spec];
+        let clone = || self.run_creation(&args);
         if unless(ErrorKind::NotFound, clone().await)?.is_none() {
             unless(ErrorKind::AlreadyExists, client.rbd(&["snap", "create", &base]).run().await)?;
             clone().await?;
@@ -236,9 +263,8 @@ impl Rbd {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let (client, spec) = (self.client(), self.spec(path));
-        unless(ErrorKind::NotFound, client.rbd(&["snap", "purge", "--no-progress", &spec]).run_blocking())?;
-        unless(ErrorKind::NotFound, client.rbd(&["remove", "--no-progress", &spec]).run_blocking()).map(drop)
+        let removed = unless(ErrorKind::NotFound, self.on_image("remove", path).run_blocking());
+        removed.map(drop).map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", self.spec(path))))
     }
 
     /// Removes everything of a deleted VM or volume. In a restored cluster an open image stays: the cluster may not know its guest.

@@ -100,6 +100,11 @@ pub(super) fn in_steps(free_mib: u64, total_mib: u64) -> u64 {
     free_mib - free_mib % (total_mib / FREE_STEPS).max(1)
 }
 
+/// The most that may be free in a pool, given that its report is in steps.
+pub fn free_mib_max(seen: &HostPool) -> u64 {
+    seen.free_mib + seen.total_mib / FREE_STEPS
+}
+
 /// A thread will do, since [`size`] has just shown that the storage answers.
 async fn read_marker(path: &Path) -> Result<Option<Marker>, String> {
     let file = path.join(MARKER);

@@ -1,0 +1,105 @@
+"""Reads and removes RBD images. Unlike the program rbd, this works in a namespace of a full pool.
+
+Arguments: USER POOL NAMESPACE VERB [IMAGE]. It prints JSON. Monitors and key are in CEPH_ARGS.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import sys
+from typing import Any, NoReturn
+
+import rados
+import rbd
+
+# A client that lives responds within milliseconds. Ceph lists one that was killed for another 30 s.
+NOTIFY_TIMEOUT_MS = 2000
+
+
+def finish(response: Any = None, error: str = "") -> NoReturn:
+    """Ends at once. A normal exit may crash, because the threads of librados outlive what it frees."""
+    print(error or json.dumps(response), file=sys.stderr if error else sys.stdout, flush=True)
+    os._exit(1 if error else 0)
+
+
+def size(pool: Any, name: str) -> int:
+    with rbd.Image(pool, name, read_only=True) as image:
+        return int(image.size())
+
+
+def taken(pool: Any, name: str) -> int:
+    """The bytes in the objects that the image and its parent have."""
+    lengths: list[int] = []
+    with rbd.Image(pool, name, read_only=True) as image:
+        image.diff_iterate(0, image.size(), None, lambda _, length, exists: lengths.append(length * exists))
+    return sum(lengths)
+
+
+def watchers(pool: Any, name: str) -> int:
+    with rbd.Image(pool, name, read_only=True) as image:
+        return len(list(image.watchers_list()))
+
+
+def clients(pool: Any, name: str) -> list[dict[str, Any]]:
+    """The clients that have the image open and respond."""
+    with rbd.Image(pool, name, read_only=True) as image:
+        addresses = {watcher["id"]: watcher["addr"] for watcher in image.watchers_list()}
+        if not addresses:
+            return []
+        locks = image.list_lockers()
+        header = f"rbd_header.{image.id()}"
+    lockers = {client for client, _, _ in locks["lockers"]} if locks else set()
+    alive: list[int] = []
+
+    def responded(_completion: Any, _result: int, acks: Any, _timeouts: Any) -> None:
+        alive.extend(ack[0] for ack in acks or [])
+
+    pool.aio_notify(header, responded, timeout_ms=NOTIFY_TIMEOUT_MS).wait_for_complete_and_cb()
+    return [{"address": addresses.get(one, ""), "has_lock": f"client.{one}" in lockers} for one in alive]
+
+
+def remove(pool: Any, name: str) -> None:
+    with rbd.Image(pool, name) as image:
+        snapshots = [one["name"] for one in image.list_snaps() if one["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_USER]
+        for snapshot in filter(image.is_protected_snap, snapshots):
+            finish(error=f"its snapshot {snapshot} is protected; see `rbd snap unprotect`")
+        for snapshot in snapshots:
+            image.remove_snap(snapshot)
+    try:
+        rbd.RBD().remove(pool, name)
+    except rbd.ImageNotFound:
+        # librbd also says that if a full pool cannot create the trash, through which images pass.
+        with rbd.Image(pool, name) as image:
+            image.resize(0)
+        finish(error="its data is freed, and the rest is removed once the pool has room")
+
+
+def data_pool(pool: Any) -> str | None:
+    pool.set_namespace("")
+    settings = {setting["name"]: setting["value"] for setting in rbd.RBD().config_list(pool)}
+    return settings.get("rbd_default_data_pool") or None
+
+
+def main(user: str, pool_name: str, namespace: str, verb: str, *image: str) -> None:
+    cluster = rados.Rados(rados_id=user, conffile="/dev/null")
+    cluster.conf_parse_env()
+    cluster.connect()
+    try:
+        pool = cluster.open_ioctx(pool_name)
+    except rados.ObjectNotFound:
+        finish(error=f"error opening pool {pool_name}: it does not exist")
+    pool.set_namespace(namespace)
+    # Without this, every request that counts as a write waits for room. Releases of Ceph differ in its name.
+    for name in ("set_osdmap_full_try", "set_full_try"):
+        getattr(pool, name, lambda: None)()
+    verbs: dict[str, Any] = {one.__name__: one for one in (size, taken, watchers, clients, remove, data_pool)}
+    finish({"list": rbd.RBD().list, **verbs}[verb](pool, *image))
+
+
+try:
+    main(*sys.argv[1:])
+except (rados.Error, rbd.Error) as error:
+    number = getattr(error, "errno", None) or errno.EIO
+    finish(error=f"({number}) {os.strerror(number)}: {getattr(error, 'message', error)}")
