@@ -18,7 +18,7 @@ use crate::migration::{Endpoint, MigrationLimits};
 use crate::nfs::NfsShare;
 use crate::numa::PinnedNode;
 use crate::passthrough::AssignedDevice;
-use crate::pool_kind::{PoolKind, kind_of};
+use crate::pool_kind::{PoolFacts, PoolKind, PoolVerb, kind_of};
 use crate::project::ProjectIdentity;
 use crate::s3::S3Bucket;
 use crate::san::SanLun;
@@ -144,6 +144,15 @@ pub struct PoolOrder {
     /// Prepare the pool even if another cluster has used the directory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// The storage was prepared before, so it must not be formatted, and an empty mount point must not be taken for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub readopt: bool,
+    /// The storage belongs to another cluster. This host only reads its backups.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
+    /// This host is to report when the backups in a followed pool change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub watch_backups: bool,
     /// This host is to create the directory if it is missing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub create: bool,
@@ -192,6 +201,18 @@ impl PoolOrder {
     #[must_use]
     pub fn kind(&self, pool: &Name) -> PoolKind<'_> {
         kind_of!(is_local(pool), self)
+    }
+
+    /// As [`PoolSpec::facts`](crate::pool::PoolSpec::facts).
+    #[must_use]
+    pub fn facts(&self, pool: &Name) -> PoolFacts {
+        self.kind(pool).facts().if_followed(self.follow)
+    }
+
+    /// Does the pool support the operation?
+    #[must_use]
+    pub fn can(&self, pool: &Name, verb: PoolVerb) -> bool {
+        self.facts(pool).verbs.contains(&verb)
     }
 }
 

@@ -38,6 +38,10 @@ const MOUNTS: &str = "/var/lib/dunlin-pools";
 pub const DIRECTORY_REMOVED: &str = "its directory was removed";
 /// How the problem begins if the host could not follow it.
 pub const DIRECTORY_KEPT: &str = "its directory cannot be removed";
+/// How the warning of a host begins that cannot remove what was deleted.
+pub const REMOVAL_FAILS: &str = "cannot remove the data of";
+/// What hosts report as the preparer of a followed pool. Its marker names a host of another cluster, and may change.
+pub const FOLLOWED: HostId = HostId(Uuid::nil());
 
 /// One storage pool.
 pub type Pool = Resource<PoolId, PoolSpec, PoolStatus>;
@@ -55,6 +59,9 @@ pub struct PoolSpec {
     /// If the directory belongs to a pool of another cluster, take it over. The other cluster can no longer use it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
+    /// The storage belongs to another cluster. This one lists its backups and restores from them, and writes nothing there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow: bool,
     /// The host that creates the directory if it is missing, until the pool is prepared. None: the directory has to exist.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub create_on: Option<Name>,
@@ -190,15 +197,27 @@ impl PoolSpec {
         self.lock_timeout_s.unwrap_or(if self.nfs.is_some() { NFS_LOCK_TIMEOUT_S } else { 0 })
     }
 
+    /// What follows from its kind, and from whether it is followed.
+    #[must_use]
+    pub fn facts(&self) -> PoolFacts {
+        self.kind().facts().if_followed(self.follow)
+    }
+
+    /// Does the pool support the operation?
+    #[must_use]
+    pub fn can(&self, verb: PoolVerb) -> bool {
+        self.facts().verbs.contains(&verb)
+    }
+
     /// What can be done with the pool: see [`PoolStatus::verbs`].
     #[must_use]
     pub fn verbs(&self) -> BTreeSet<String> {
-        self.kind().facts().verbs.iter().map(|verb| verb.as_str().to_owned()).collect()
+        self.facts().verbs.iter().map(|verb| verb.as_str().to_owned()).collect()
     }
 
     /// Refuses the operation `verb` if the pool does not support it. `field` is the field of the request that asks for it.
     pub fn refuse_without(&self, verb: PoolVerb, field: &str, pool: &Name) -> Result<(), Invalid> {
-        let PoolFacts { verbs, refusal: [why, instead], .. } = self.kind().facts();
+        let PoolFacts { verbs, refusal: [why, instead], .. } = self.facts();
         if verbs.contains(&verb) {
             return Ok(());
         }
@@ -256,6 +275,9 @@ impl PoolSpec {
         if let Some(key) = self.backup_key.as_ref().filter(|key| key.expose() != Secret::REDACTED) {
             key.expose().parse::<BackupKey>()?;
         }
+        if self.follow {
+            self.refuse_writes()?;
+        }
         match self.kind() {
             PoolKind::Local => return self.refuse_directory("the pool is the storage of each host itself"),
             PoolKind::Iscsi(target) => {
@@ -287,6 +309,26 @@ impl PoolSpec {
             refuse_root(&self.path)?;
         }
         self.validate_schedules()
+    }
+
+    /// Refuses the settings of a followed pool that would change its storage.
+    fn refuse_writes(&self) -> Result<(), Invalid> {
+        if !self.kind().has_backups() {
+            return Err(Invalid::new(
+                "spec.follow",
+                "such a pool has no backups",
+                "a directory or an S3 bucket",
+            ));
+        }
+        let writing = [
+            ("spec.adopt", self.adopt),
+            ("spec.create_on", self.create_on.is_some()),
+            ("spec.remove_directory", self.remove_directory),
+            ("spec.backups", self.backups.is_some()),
+            ("spec.schedules", !self.schedules.is_empty()),
+        ];
+        let refusal = |(field, _)| Invalid::new(field, "a followed pool is read-only", "none");
+        writing.into_iter().find(|(_, is_set)| *is_set).map(refusal).map_or(Ok(()), Err)
     }
 
     fn validate_schedules(&self) -> Result<(), Invalid> {
@@ -329,7 +371,7 @@ impl PoolSpec {
             return Level::BLOCK_POOLS;
         }
         if self.s3.is_some() || self.backup_key.is_some() {
-            return Level::OFF_SITE_BACKUPS;
+            return self.s3.as_deref().map_or(Level::OFF_SITE_BACKUPS, S3Bucket::level);
         }
         if self.create_on.is_some() || self.remove_directory {
             return Level::HOST_FILES;
@@ -373,6 +415,7 @@ impl PoolSpec {
             description: _,
             path,
             adopt,
+            follow: _,
             create_on,
             remove_directory,
             backups,
@@ -392,7 +435,7 @@ impl PoolSpec {
             lock_timeout_s,
         } = self;
         let (kind, is_block_storage) = (self.kind(), self.kind().is_block_storage());
-        let has_backups = kind.can(PoolVerb::Backups);
+        let has_backups = kind.has_backups();
         let only_directories = [
             ("spec.iscsi", iscsi.is_none() || matches!(kind, PoolKind::Iscsi(_))),
             ("spec.ceph", ceph.is_none() || matches!(kind, PoolKind::Ceph(_))),

@@ -75,6 +75,14 @@ pub struct PoolFacts {
     pub refusal: [&'static str; 2],
 }
 
+impl PoolFacts {
+    /// Every verb writes to the pool or needs its disks, so a followed pool has none.
+    pub(crate) const fn if_followed(self, is_followed: bool) -> Self {
+        let refusal = ["belongs to another cluster, and is read-only here", "a pool of this cluster"];
+        if is_followed { Self { verbs: &[], refusal, ..self } } else { self }
+    }
+}
+
 /// A directory that all hosts share supports all operations.
 const DIRECTORY: PoolFacts = PoolFacts {
     verbs: &[
@@ -181,10 +189,15 @@ impl PoolKind<'_> {
         }
     }
 
-    /// Does such a pool support the operation?
-    #[must_use]
-    pub fn can(self, verb: PoolVerb) -> bool {
+    /// Private, because a followed pool supports less than its kind: others call `can` of a spec or an order.
+    fn can(self, verb: PoolVerb) -> bool {
         self.facts().verbs.contains(&verb)
+    }
+
+    /// Can backups be read from such a pool?
+    #[must_use]
+    pub fn has_backups(self) -> bool {
+        self.can(PoolVerb::Backups)
     }
 
     /// Does Dunlin create volumes in it that are not files?

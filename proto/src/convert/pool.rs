@@ -11,6 +11,7 @@ records!(PoolSpec {
     description,
     path,
     adopt,
+    follow,
     create_on,
     remove_directory,
     backups,
@@ -156,6 +157,8 @@ mod tests {
             "lock": {"host": "00000000-0000-0000-0000-000000000007", "ticket": "00000000-0000-0000-0000-000000000002"},
             "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001", "total_mib": 9, "free_mib": 8,
             "lock": {"request": "00000000-0000-0000-0000-000000000002", "released": "00000000-0000-0000-0000-000000000003"}}}}}"#,
+        r#"{"kind": "Pool", "metadata": METADATA, "spec": {"path": "/srv/vms", "follow": true}, "status": {"readopting": true,
+            "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001", "total_mib": 9, "free_mib": 8, "backups_version": "0a"}}}}"#,
         r#"{"kind": "Pool", "metadata": METADATA, "spec": {"local": true}, "status": {"discard_on": {"00000000-0000-0000-0000-000000000005":
             "00000000-0000-0000-0000-000000000007"}}}"#,
     ];

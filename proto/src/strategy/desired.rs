@@ -76,9 +76,9 @@ fn pools() -> impl Strategy<Value = BTreeMap<Name, PoolOrder>> {
     });
     let places = ("/[a-z]{1,8}", of(share), of(target));
     let origin = (of(uuid()), of(incarnation()));
-    let order = (uuid(), uuid(), places, origin, any::<[bool; 5]>(), discard).prop_map(
+    let order = (uuid(), uuid(), places, origin, any::<[bool; 8]>(), discard).prop_map(
         |(uid, cluster, (path, nfs, iscsi), (prepared_by, restored_at), flags, discard)| {
-            let [prepare, adopt, create, maintenance, may_reclaim] = flags;
+            let [prepare, adopt, readopt, follow, watch_backups, create, maintenance, may_reclaim] = flags;
             PoolOrder {
                 uid: PoolId(uid),
                 cluster: ClusterId(cluster),
@@ -86,6 +86,9 @@ fn pools() -> impl Strategy<Value = BTreeMap<Name, PoolOrder>> {
                 prepared_by: prepared_by.map(HostId),
                 prepare,
                 adopt,
+                readopt,
+                follow,
+                watch_backups,
                 create,
                 discard,
                 nfs,
