@@ -36,7 +36,7 @@ pub(crate) async fn run(host: Arc<Host>) {
     loop {
         let orders = Arc::clone(&news.borrow_and_update().by_name);
         kept.retain(|pool| orders.values().any(|order| order.uid == *pool));
-        for (name, order) in orders.iter().filter(|(name, order)| order.kind(name).can(PoolVerb::Disks)) {
+        for (name, order) in orders.iter().filter(|(name, order)| order.can(name, PoolVerb::Disks)) {
             if kept.insert(order.uid) {
                 host.spawn(keep_in(Arc::clone(&host), name.clone(), order.uid));
                 if order.kind(name).facts().has_directory {

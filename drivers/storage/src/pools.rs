@@ -9,7 +9,7 @@ pub mod loose_files;
 pub mod metadata;
 pub mod pool_record;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use dunlin_model::{HostId, Name, VmId, VolumeId};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use super::backups::Store;
+use super::backups::{KeyChecks, Store};
 pub use crate::MARKER;
 use crate::durable;
 use pool_record::Records;
@@ -85,6 +85,7 @@ pub struct Pools {
     /// The pools in which this host describes images and templates.
     pub catalogs: watch::Sender<BTreeMap<Name, CatalogMark>>,
     folders: Option<metadata::FolderByKind>,
+    key_checks: KeyChecks,
 }
 
 impl Pools {
@@ -145,15 +146,15 @@ impl Pools {
     /// The backups in a pool, or why this host has not got the pool. Does no I/O.
     pub fn store(&self, pool: &Name) -> Result<Store, String> {
         let order = self.ready(pool)?;
-        if !order.kind(pool).can(PoolVerb::Backups) {
+        if !order.kind(pool).has_backups() {
             return Err("it holds no backups".to_owned());
         }
-        Store::open(&order).map_err(|e| e.to_string())
+        Ok(Store::open(&order).map_err(|e| e.to_string())?.with_key_check(self.key_checks.of(&order)))
     }
 
     /// Reports the damage that a backup or restore has met, if any: in its pool, and so to the leader.
     pub async fn report_damage(&self, store: &Store) {
-        if store.has_met_damage() {
+        if store.has_met_damage() && !store.is_read_only() {
             let store = store.clone();
             if let Err(error) =
                 durable::in_time(move || store.report_damage().map_err(io::Error::other)).await
@@ -211,7 +212,7 @@ impl Pools {
         orders
             .by_name
             .iter()
-            .filter(|(name, order)| order.kind(name).can(PoolVerb::Disks))
+            .filter(|(name, order)| order.can(name, PoolVerb::Disks))
             .map(|(name, _)| name.clone())
             .collect()
     }
@@ -238,9 +239,8 @@ impl Pools {
     pub fn others(&self, disk: &Disk) -> Vec<(Name, PoolOrder)> {
         let orders = Arc::clone(&self.orders.borrow().by_name);
         // A pool that was never prepared has no files.
-        let has_files = |pool: &Name, order: &PoolOrder| {
-            order.kind(pool).can(PoolVerb::Disks) && order.prepared_by.is_some()
-        };
+        let has_files =
+            |pool: &Name, order: &PoolOrder| order.can(pool, PoolVerb::Disks) && order.prepared_by.is_some();
         let others =
             orders.iter().filter(|(pool, order)| has_files(pool, order) && Some(*pool) != disk.pool.as_ref());
         others.map(|(pool, order)| (pool.clone(), order.clone())).collect()
@@ -300,7 +300,8 @@ impl Pools {
     /// Like [`Self::directory`], but also right after its preparation, before the leader has confirmed the marker to this host.
     pub fn marked_directory(&self, pool: &Name) -> Result<PathBuf, String> {
         let is_marked = self.seen.borrow().get(pool).is_some_and(HostPool::is_ready);
-        let path = self.orders.borrow().by_name.get(pool).map(|order| PathBuf::from(&order.path));
+        let orders = Arc::clone(&self.orders.borrow().by_name);
+        let path = orders.get(pool).filter(|order| !order.follow).map(|order| PathBuf::from(&order.path));
         path.filter(|_| is_marked).map_or_else(|| self.directory(pool), Ok)
     }
 
@@ -308,8 +309,9 @@ impl Pools {
     pub fn directory(&self, pool: &Name) -> Result<PathBuf, String> {
         let orders = self.orders.borrow();
         let order = orders.by_name.get(pool).ok_or("there is no such pool")?;
-        let PoolFacts { has_directory, refusal: [why, _], .. } = order.kind(pool).facts();
-        if !has_directory {
+        let PoolFacts { has_directory, refusal: [why, _], .. } = order.facts(pool);
+        // Whoever gets the directory may write to it.
+        if !has_directory || order.follow {
             return Err(format!("it {why}"));
         }
         if is_local(pool) {

@@ -22,6 +22,10 @@ pub(super) trait Backend: Manifests + Pieces + Collector + Debug + Send + Sync {
     /// Refuses storage without the marker of a pool, such as the path of a share that is not mounted: everything seems to be missing there.
     fn refuse_unmarked(&self) -> Result<(), BackupError>;
 
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
     /// Gets the storage ready for writing.
     fn prepare(&self) -> Result<(), BackupError> {
         Ok(())

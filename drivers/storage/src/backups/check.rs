@@ -76,6 +76,8 @@ impl Store {
     ) -> Result<(), BackupError> {
         // A new file in the folder makes a host forget what it has cached of it. A pool that takes none is checked all the same.
         let _ = self.backend.now();
+        // With another key every backup would seem to be damaged.
+        self.refuse_wrong_key()?;
         known.damage_met = self.damage_met().filter(|_| after.is_none());
         if !verify {
             known.sound = self.backend.list_pieces(progress)?;

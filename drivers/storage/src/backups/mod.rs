@@ -28,6 +28,7 @@ mod partial;
 mod partial_tests;
 mod piece;
 mod random_access;
+mod read_only;
 mod reading;
 #[cfg(test)]
 mod reclaim_tests;
@@ -49,7 +50,8 @@ use backend::Backend;
 use bucket::Bucket;
 pub(crate) use bucket::DAMAGE_FLAG;
 pub use check::Known;
-use cipher::Cipher;
+pub(crate) use cipher::KeyChecks;
+use cipher::{Cipher, KeyCheck};
 pub use collection::Reclaimed;
 use damage::Damage;
 pub(crate) use damage::timestamp;
@@ -59,6 +61,7 @@ pub use incremental::{EarlierDisk, backup_of, log_of};
 pub use jobs::{Followed, Jobs};
 pub use manifest::{Manifest, StoredDisk};
 pub(crate) use random_access::RandomAccess;
+use read_only::ReadOnly;
 pub use thread::{Progress, in_background};
 
 /// Longest time from the first piece of a backup to its end. Pieces that no backup names are removed only long after that, so that a
@@ -73,6 +76,7 @@ pub struct Store {
     cipher: Option<Arc<Cipher>>,
     /// Shared by the clones, which the threads of one backup or restore have.
     damage: Arc<Damage>,
+    key_check: KeyCheck,
 }
 
 impl Store {
@@ -83,18 +87,34 @@ impl Store {
             Some(bucket) => Arc::new(Bucket::new(s3::Client::new(bucket)?)),
             None => Arc::new(Directory::of(Path::new(&order.path))),
         };
-        Ok(Self { backend, cipher: key.map(|key| Arc::new(Cipher::new(&key))), damage: Arc::default() })
+        let backend = if order.follow { Arc::new(ReadOnly(backend)) } else { backend };
+        Ok(Self { cipher: key.map(|key| Arc::new(Cipher::new(&key))), ..Self::on(backend) })
     }
 
     /// The backups in a directory, without a key.
     pub fn of(pool: &Path) -> Self {
-        Self { backend: Arc::new(Directory::of(pool)), cipher: None, damage: Arc::default() }
+        Self::on(Arc::new(Directory::of(pool)))
+    }
+
+    fn on(backend: Arc<dyn Backend>) -> Self {
+        Self { backend, cipher: None, damage: Arc::default(), key_check: KeyCheck::default() }
+    }
+
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.backend.is_read_only()
+    }
+
+    /// Changes when a backup is added or removed.
+    pub(crate) fn digest_of_list(&self) -> Result<String, BackupError> {
+        let uids: Vec<u8> = self.backend.backups()?.iter().flat_map(|uid| uid.0.into_bytes()).collect();
+        Ok(format!("{:.16}", dunlin_pki::Sha256::hex(&uids)))
     }
 
     /// Gets the storage ready for a backup, but only if it has the marker of a pool. Returns the time of the storage.
     pub fn prepare(&self) -> Result<SystemTime, BackupError> {
         self.backend.refuse_unmarked()?;
         self.backend.prepare()?;
+        self.refuse_wrong_key()?;
         self.recall_damage();
         self.backend.now()
     }

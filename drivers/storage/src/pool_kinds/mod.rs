@@ -7,6 +7,7 @@ pub mod ceph;
 #[cfg(test)]
 mod conformance_tests;
 pub mod directory;
+mod followed;
 pub mod iscsi;
 mod local;
 pub mod nfs;
@@ -33,6 +34,7 @@ use crate::pools::PoolOrders;
 use crate::volumes::{Files, VolumeVerbs};
 use directory::Directory;
 use directory::removals::Removals;
+use followed::BackupWatch;
 use iscsi::Iscsi;
 use local::Local;
 use nfs::Nfs;
@@ -71,32 +73,26 @@ pub trait PoolVerbs: Debug + Send + Sync {
 pub struct Verbs {
     pub pool: Box<dyn PoolVerbs>,
     pub volumes: Arc<dyn VolumeVerbs>,
+    backups: BackupWatch,
 }
 
 /// Which verbs each kind has.
 pub fn verbs(kind: PoolKind<'_>) -> Verbs {
-    match kind {
-        PoolKind::Local => Verbs { pool: Box::new(Local), volumes: Arc::new(Files::default()) },
-        PoolKind::Ceph(pool) => {
-            Verbs { pool: Box::new(ceph::Ceph::new(pool)), volumes: Arc::new(ceph::Rbd(pool.clone())) }
-        }
+    let files = || Arc::new(Files::default());
+    let (pool, volumes): (Box<dyn PoolVerbs>, Arc<dyn VolumeVerbs>) = match kind {
+        PoolKind::Local => (Box::new(Local), files()),
+        PoolKind::Ceph(pool) => (Box::new(ceph::Ceph::new(pool)), Arc::new(ceph::Rbd(pool.clone()))),
         PoolKind::San(lun) => {
             let san = san::San::of(&lun.wwid);
-            Verbs { pool: Box::new(san.clone()), volumes: Arc::new(san) }
+            (Box::new(san.clone()), Arc::new(san))
         }
-        PoolKind::Directory => Verbs { pool: Box::new(Directory), volumes: Arc::new(Files::default()) },
-        PoolKind::Nfs(share) => {
-            Verbs { pool: Box::new(Nfs(share.clone())), volumes: Arc::new(Files::default()) }
-        }
+        PoolKind::Directory => (Box::new(Directory), files()),
+        PoolKind::Nfs(share) => (Box::new(Nfs(share.clone())), files()),
         // `Files` refuses a pool without a directory.
-        PoolKind::S3(bucket) => {
-            Verbs { pool: Box::new(S3::new(bucket)), volumes: Arc::new(Files::default()) }
-        }
-        PoolKind::Iscsi(target) => {
-            let target = Iscsi(target.clone());
-            Verbs { pool: Box::new(target.clone()), volumes: Arc::new(target) }
-        }
-    }
+        PoolKind::S3(bucket) => (Box::new(S3::new(bucket)), files()),
+        PoolKind::Iscsi(target) => (Box::new(Iscsi(target.clone())), Arc::new(Iscsi(target.clone()))),
+    };
+    Verbs { pool, volumes, backups: BackupWatch::default() }
 }
 
 /// The verbs for the volumes of each kind.
@@ -107,12 +103,17 @@ pub fn volume_verbs(kind: PoolKind<'_>) -> Arc<dyn VolumeVerbs> {
 impl Verbs {
     /// Looks at the pool. If this host has it, removes what was deleted from it.
     pub async fn look(&self, host: HostView<'_>, order: &PoolOrder, removals: &mut Removals) -> HostPool {
-        let seen = self.pool.look(host, order).await;
+        let mut seen = self.pool.look(host, order).await;
         if !seen.is_ready() {
             return seen;
         }
-        let discarded = self.pool.purge(order, removals).await;
-        HostPool { discarded, ..seen }
+        if !order.follow {
+            seen.discarded = self.pool.purge(order, removals).await;
+            seen.warnings.extend(removals.warning());
+        } else if order.watch_backups {
+            seen.backups_version = self.backups.version(order).await;
+        }
+        seen
     }
 }
 

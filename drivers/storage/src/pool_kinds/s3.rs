@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use dunlin_model::capabilities::HostPool;
 use dunlin_model::desired::PoolOrder;
+use dunlin_model::pool::FOLLOWED;
 use dunlin_model::s3::S3Bucket;
 use dunlin_model::{BackupId, HostId};
 use tokio::sync::{OnceCell, watch};
 use uuid::Uuid;
 
-use super::directory::marker::Marker;
+use super::directory::marker::{IF_LOST, Marker, followed};
 use super::directory::refuse_wrong_key;
 use super::directory::removals::Removals;
 use super::{HostView, PoolVerbs, away};
@@ -53,7 +54,7 @@ impl S3 {
         let client = client.map_err(|e| e.to_string())?.retrying_for(retry_max);
         let prepared_by = self.claim(&client, orders, order).await?;
         let flag = client.list(DAMAGE_FLAG).await.map_err(|e| e.to_string())?;
-        let damage_met = flag.first().and_then(|flag| timestamp(flag.modified));
+        let damage_met = flag.first().filter(|_| !order.follow).and_then(|flag| timestamp(flag.modified));
         Ok(HostPool { prepared_by, damage_met, ..away(order, String::new()) })
     }
 
@@ -74,7 +75,7 @@ impl S3 {
             return Ok(order.prepared_by.or(Some(marker.host)));
         }
         if order.prepared_by.is_some() {
-            return Err(format!("{bucket} has no marker for this pool: is it the right server?"));
+            return Err(format!("{bucket} has no marker for this pool: is it the right server? {IF_LOST}"));
         }
         refuse_wrong_key(order).await?;
         let Some(host) = orders.host.filter(|_| order.prepare) else { return Ok(None) };

@@ -81,7 +81,7 @@ async fn a_directory_has_one_pool() {
     let (orders, order) = orders(dir.path(), 6, None, true);
     let order = PoolOrder { cluster: ClusterId(Uuid::from_u128(8)), ..order };
     let problem = look(&orders, &order, &mut Removals::default()).await.problem;
-    assert!(problem.contains("another cluster") && problem.contains("pool create --adopt"), "{problem}");
+    assert!(problem.contains("another cluster") && problem.contains("dunlin pool adopt"), "{problem}");
 
     // Unless this cluster is to adopt the pool, with everything in it.
     std::fs::write(&disk, "data").unwrap();

@@ -9,12 +9,16 @@ use std::time::SystemTime;
 
 use dunlin_model::desired::PoolOrder;
 use dunlin_model::nfs::NfsShare;
+use dunlin_model::pool::FOLLOWED;
 use dunlin_model::{ClusterId, HostId, Incarnation, PoolId};
 use serde::{Deserialize, Serialize};
 
 use crate::disks::targets;
 use crate::durable;
 use crate::pools::{MARKER, PoolOrders, VOLUMES};
+
+/// The remedy for a marker that is missing.
+pub(crate) const IF_LOST: &str = "If so, `dunlin pool adopt` writes a new one";
 
 /// The content of a marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,8 +47,8 @@ impl Marker {
     ) -> Result<(), String> {
         if self.cluster != order.cluster {
             return Err(format!(
-                "{path} belongs to another cluster; if that one is gone, delete the pool and create it again with `dunlin pool create \
-             --adopt`, or remove {path}/{MARKER}"
+                "{path} belongs to another cluster; if that one is gone or done with it, run `dunlin pool adopt`, or create the pool \
+             with --adopt"
             ));
         }
         if self.pool != order.uid {
@@ -72,9 +76,9 @@ pub(crate) fn judge(
     let Some(marker) = ours else {
         return match order.prepared_by {
             None => Ok(None),
-            Some(_) => {
-                Err(format!("{path} has no marker for this pool: is the right storage mounted there?"))
-            }
+            Some(_) => Err(format!(
+                "{path} has no marker for this pool: is the right storage mounted there? {IF_LOST}"
+            )),
         };
     };
     marker.refuse_foreign(orders, order, path)?;
@@ -86,14 +90,27 @@ pub(crate) fn judge(
     }
 }
 
+/// The same for a followed pool, which may have the marker of any cluster.
+pub(crate) fn followed(path: &str, marker: Option<&Marker>) -> Result<Option<HostId>, String> {
+    marker.map(|_| Some(FOLLOWED)).ok_or_else(|| format!("{path} is not a storage pool of any cluster"))
+}
+
+/// Refuses a directory that was never prepared, such as the mount point of a share that is not mounted.
+pub(super) async fn refuse_mount_point(order: &PoolOrder) -> Result<(), String> {
+    let volumes = Path::new(&order.path).join(VOLUMES);
+    let missing = format!("{} is missing: is the right storage mounted there?", volumes.display());
+    let exists = durable::on_own_thread(move || volumes.try_exists()).await.unwrap_or(false);
+    exists.then_some(()).ok_or(missing)
+}
+
 /// Prepares the directory. The old marker is removed, but one that another host writes meanwhile stays. If the old one is of this cluster,
-/// there must be no disks with it.
+/// there must be no disks with it, unless they are adopted.
 pub(super) async fn put(orders: &PoolOrders, order: &PoolOrder, old: Option<&Marker>) -> Result<(), String> {
     let Some(host) = orders.host else { return Ok(()) };
     let (cluster, pool, restored_at) = (order.cluster, order.uid, order.restored_at);
     let text = serde_json::to_vec(&Marker { cluster, pool, host, restored_at }).map_err(|e| e.to_string())?;
     let path = PathBuf::from(&order.path);
-    let old = old.map(|old| old.cluster == cluster);
+    let old = old.map(|old| old.cluster == cluster && !order.adopt);
     let done = durable::on_own_thread(move || write(&path, host, &text, old)).await;
     done.map_err(|e| format!("{} cannot be prepared: {}", order.path, cure(order.nfs.as_ref(), &e)))
 }
@@ -141,7 +158,10 @@ fn write(path: &Path, host: HostId, text: &[u8], old_is_ours: Option<bool>) -> i
     std::fs::create_dir_all(&volumes)?;
     if let Some(is_ours) = old_is_ours {
         if is_ours && std::fs::read_dir(&volumes)?.next().is_some() {
-            let why = format!("{} still has disks from a deleted pool", volumes.display());
+            let why = format!(
+                "{} still has disks from a deleted pool; `dunlin pool adopt` keeps them",
+                volumes.display()
+            );
             return Err(io::Error::other(why));
         }
         durable::remove(&file)?;

@@ -59,6 +59,13 @@ pub(super) async fn look(orders: &PoolOrders, order: &PoolOrder) -> HostPool {
         if order.prepared_by.is_none() {
             refuse_wrong_key(order).await?;
         }
+        if order.follow {
+            let prepared_by = marker::followed(&order.path, marker.as_ref())?;
+            return Ok(HostPool { prepared_by, total_mib, free_mib, ..away(order, String::new()) });
+        }
+        if order.readopt && marker.is_none() {
+            marker::refuse_mount_point(order).await?;
+        }
         if order.prepare && marker.as_ref().is_none_or(|marker| marker.gives_way(orders, order)) {
             marker::put(orders, order, marker.as_ref()).await?;
             marker = read_marker(Path::new(&order.path)).await?;
@@ -80,7 +87,7 @@ pub(super) async fn look(orders: &PoolOrders, order: &PoolOrder) -> HostPool {
 /// Refuses storage whose backups the pool's key does not open. It comes before the marker, so that a wrong key locks no cluster out.
 pub(super) async fn refuse_wrong_key(order: &PoolOrder) -> Result<(), String> {
     let store = Store::open(order).map_err(|e| e.to_string())?;
-    let check = move || store.refuse_wrong_key().map_err(std::io::Error::other);
+    let check = move || store.probe_key().map_err(std::io::Error::other);
     durable::on_own_thread(check).await.map_err(|e| e.to_string())
 }
 

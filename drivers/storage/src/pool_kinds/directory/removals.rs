@@ -3,12 +3,13 @@
 //! The removal of a disk of some TiB takes a file system a while. It continues when nobody waits for it any more, and is not begun again at
 //! the next look, for the same order or a newer one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use dunlin_model::desired::PoolOrder;
+use dunlin_model::pool::REMOVAL_FAILS;
 use dunlin_model::{BackupId, PoolId};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -30,12 +31,21 @@ pub type Removing = UnderWay<(PoolId, Uuid)>;
 pub struct Removals {
     /// Shared with the thread that removes, which may outlast the wait for it.
     done: watch::Sender<BTreeSet<Uuid>>,
+    /// Why the last try has failed.
+    failed: watch::Sender<BTreeMap<Uuid, String>>,
     under_way: Removing,
 }
 
 impl Removals {
     pub fn beside(under_way: &Removing) -> Self {
-        Self { done: watch::Sender::default(), under_way: under_way.clone() }
+        Self { under_way: under_way.clone(), ..Self::default() }
+    }
+
+    /// Describes the removals that fail, if any do.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let failed = self.failed.borrow();
+        let (owner, why) = failed.first_key_value()?;
+        Some(format!("{REMOVAL_FAILS} {} deleted objects; {owner}: {why}", failed.len()))
     }
 
     /// Removes what the order names, and returns the UIDs of which nothing is left. Each is removed only once: a host without a session
@@ -54,12 +64,16 @@ impl Removals {
         let begin = |owner: &Uuid| Some((*owner, self.under_way.begin((order.uid, *owner))?));
         let doomed: Vec<_> = order.discard.difference(&self.done.borrow()).filter_map(begin).collect();
         if !doomed.is_empty() {
-            let done = self.done.clone();
+            let (done, failed) = (self.done.clone(), self.failed.clone());
             let work = move || {
                 for (owner, _turn) in doomed {
                     match remove(owner) {
-                        Ok(()) => done.send_modify(|done| done.extend([owner])),
+                        Ok(()) => {
+                            failed.send_modify(|failed| drop(failed.remove(&owner)));
+                            done.send_modify(|done| done.extend([owner]));
+                        }
                         Err(error) => {
+                            failed.send_modify(|failed| failed.extend([(owner, error.to_string())]));
                             tracing::warn!(%owner, %error, "could not remove a deleted volume or backup, or the disks of a deleted VM, from its pool");
                         }
                     }

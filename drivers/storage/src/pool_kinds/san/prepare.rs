@@ -35,9 +35,9 @@ pub(super) enum Claim {
 pub(super) fn claim(lun: &Lun, layout: &Layout, order: &PoolOrder) -> io::Result<Claim> {
     let refuse = |why: &str| Err(io::Error::other(why));
     let cluster = layout.tags.get::<ClusterId>("cluster");
-    if order.prepared_by.is_some() {
+    if order.prepared_by.is_some() || order.readopt && cluster.is_none() {
         return refuse(if cluster.is_some() {
-            "another pool has taken it over"
+            "another pool has taken it over; `dunlin pool adopt` takes it back"
         } else {
             "its volume group cannot be read"
         });
