@@ -1,6 +1,7 @@
 //! Tests of encrypted backups, in a real S3 server and in a directory.
 
 mod long;
+mod ownership;
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Tasks that the leader starts on storage pools with backups: a check after a host has met damage, verifications by schedule, and
-//! freeing space for a backup that is due.
+//! Tasks that the leader starts on storage pools with backups: a check after a host has met damage or a followed pool has
+//! changed, verifications by schedule, and freeing space for a backup that is due.
 //!
 //! The uid of such a task follows from its cause, so a new leader starts none twice.
 
@@ -25,11 +25,20 @@ pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
         if let Some(met) = met.filter(|_| met > pool.status.damage_checked) {
             commands.extend(start(state, now, pool, Act::CheckBackups { verify: false }, &[met.0]));
         }
+        if let Some(digest) = backups_version(state, pool) {
+            commands.extend(start(state, now, pool, Act::CheckBackups { verify: false }, &[digest]));
+        }
         let due = pool.spec.verify.as_ref().map(|timetable| timetable.due_since(now));
         if let Some(due) = due.filter(|_| due > pool.status.verified) {
             commands.extend(start(state, now, pool, Act::CheckBackups { verify: true }, &[due.0]));
         }
     }
+}
+
+/// What the keeper of a followed pool reports of its list of backups.
+fn backups_version(state: &State, pool: &Pool) -> Option<u64> {
+    let keeper = state.host(pool.status.keeper.filter(|_| pool.spec.follow)?)?;
+    u64::from_str_radix(&keeper.status.capabilities.pools.get(&pool.metadata.name)?.backups_version, 16).ok()
 }
 
 /// When hosts that are up have last met damage in each pool.

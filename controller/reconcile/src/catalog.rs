@@ -12,7 +12,7 @@ pub(super) fn marks(state: &State, host: HostId) -> BTreeMap<Name, CatalogMark> 
     let kept = state
         .pools()
         .filter(|pool| pool.status.keeper == Some(host) && pool.status.prepared_by.is_some())
-        .filter(|pool| pool.spec.s3.is_none())
+        .filter(|pool| pool.spec.s3.is_none() && !pool.spec.follow)
         .map(|pool| (pool.metadata.name.clone(), CatalogMark::default()));
     let mut marks: BTreeMap<Name, CatalogMark> = kept.collect();
     if marks.is_empty() {

@@ -137,8 +137,8 @@ fn of_migration(migration: &Migration) -> impl Iterator<Item = HostId> {
 /// Is that part of a pool unchanged which all hosts are sent?
 fn is_same_for_all(before: &State, now: &State, pool: PoolId) -> bool {
     before.pool(pool).zip(now.pool(pool)).is_some_and(|(old, new)| {
-        (&old.metadata.name, &old.spec, old.status.prepared_by)
-            == (&new.metadata.name, &new.spec, new.status.prepared_by)
+        (&old.metadata.name, &old.spec, old.status.prepared_by, old.status.readopting)
+            == (&new.metadata.name, &new.spec, new.status.prepared_by, new.status.readopting)
     })
 }
 

@@ -534,10 +534,15 @@ fn pools(state: &State, host: HostId) -> BTreeMap<Name, PoolOrder> {
         cluster: cluster.metadata.uid,
         path: pool.spec.path.clone(),
         prepared_by: pool.status.prepared_by,
-        prepare: pool.status.prepared_by.is_none() && pool.status.keeper == Some(host),
-        adopt: pool.status.prepared_by.is_none() && pool.spec.adopt,
+        prepare: pool.status.prepared_by.is_none() && pool.status.keeper == Some(host) && !pool.spec.follow,
+        adopt: pool.status.prepared_by.is_none() && (pool.spec.adopt || pool.status.readopting),
+        readopt: pool.status.readopting,
+        follow: pool.spec.follow,
+        watch_backups: pool.spec.follow && pool.status.keeper == Some(host),
         // Later a missing directory means that its storage is not mounted.
-        create: pool.status.prepared_by.is_none() && pool.spec.create_on.as_ref().is_some_and(is_this_host),
+        create: pool.status.prepared_by.is_none()
+            && !pool.status.readopting
+            && pool.spec.create_on.as_ref().is_some_and(is_this_host),
         remove: pool.spec.remove_directory,
         discard: discard(pool),
         nfs: pool.spec.nfs.clone(),

@@ -105,7 +105,10 @@ fn look_through(draft: &mut Draft, uid: TaskId, spec: &TaskSpec) -> Result<TaskS
     refuse_kind(spec, Kind::Pool)?;
     let pool = draft.take::<Pool>(PoolId(spec.uid))?;
     let verb = if matches!(spec.act, Act::Recover { .. }) { PoolVerb::Recovery } else { PoolVerb::Backups };
-    pool.spec.refuse_without(verb, "name", &pool.metadata.name)?;
+    // A check only reads.
+    if !(pool.spec.follow && matches!(spec.act, Act::CheckBackups { .. })) {
+        pool.spec.refuse_without(verb, "name", &pool.metadata.name)?;
+    }
     let (name, hosts) = (pool.metadata.name.clone(), draft.state.hosts_of_pool(&pool));
     let verify = Act::CheckBackups { verify: true };
     let is_other = |task: &&Task| {

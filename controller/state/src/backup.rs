@@ -73,19 +73,14 @@ impl Plain for Backup {
     }
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
-        let name = &self.metadata.name;
-        let task = state.task(TaskId(self.metadata.uid.0)).map(|task| &task.metadata.name);
-        if let (BackupPhase::Creating, Some(task)) = (self.status.phase, task) {
-            let message =
-                format!("backup {name} is being made; to end that, run `dunlin task cancel {task}`");
-            return Err(Rejected::new(ErrorCode::InUse, message));
+        if is_followed(state, &self.spec.pool) {
+            let (name, pool) = (&self.metadata.name, &self.spec.pool);
+            let message = format!(
+                "backup {name} is in the followed pool {pool}: only the cluster that owns that can delete it"
+            );
+            return Err(Rejected::new(ErrorCode::WrongState, message));
         }
-        let Some(vm) = disks::backup_disk::awaiting(state, name) else { return Ok(()) };
-        let message = match self.status.project.as_ref().is_none_or(|project| *project == vm.spec.project) {
-            true => format!("backup {name} is needed by VM {} until that runs", vm.metadata.name),
-            false => format!("backup {name} is needed by a VM of another project until that runs"),
-        };
-        Err(Rejected::new(ErrorCode::InUse, message))
+        refuse_needed(state, self)
     }
 
     fn gone(&self, draft: &mut Draft<'_>) {

@@ -139,12 +139,17 @@ where
 }
 
 fn delete<T: Plain>(draft: &mut Draft, uid: Uuid) -> Result<(), Rejected> {
+    remove::<T>(draft, uid)?.gone(draft);
+    draft.answer(T::KIND, uid);
+    Ok(())
+}
+
+/// Takes an object that nothing needs out of the state, and leaves what it has in storage.
+pub(crate) fn remove<T: Plain>(draft: &mut Draft, uid: Uuid) -> Result<T, Rejected> {
     let object = draft.take::<T>(T::id(uid))?;
     object.may_go(draft.state)?;
     holders::refuse_deletion(draft.state, object.clone())?;
     holders::warn_of_deletion(draft, object.clone());
     draft.remove(T::KIND, uid);
-    object.gone(draft);
-    draft.answer(T::KIND, uid);
-    Ok(())
+    Ok(object)
 }

@@ -8,7 +8,7 @@
 mod backups;
 mod local;
 mod luns;
-
+mod ownership;
 mod room;
 mod san;
 
@@ -24,7 +24,7 @@ use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{Vm, VmSpec};
-use dunlin_model::{ErrorCode, Invalid, Level, Name, PoolId, Secret, VmId, VolumeId};
+use dunlin_model::{ErrorCode, HostId, Invalid, Level, Name, PoolId, Secret, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::draft::Draft;
@@ -86,6 +86,7 @@ impl Plain for Pool {
             return Err(Rejected::new(ErrorCode::WrongState, message));
         };
         backups::refuse_change(state, stored, self)?;
+        ownership::refuse_change(stored, self)?;
         if self.spec.remove_directory && !stored.spec.remove_directory {
             unused(state, stored, "remove the directory of")?;
         }
@@ -96,22 +97,15 @@ impl Plain for Pool {
             let problem = "a pool of LUNs and one with a directory cannot become each other";
             return Err(Invalid::new("spec.iscsi", problem, "a new pool").into());
         }
-        if stored.spec.place() == self.spec.place() {
+        if stored.spec.place() == self.spec.place() || ownership::is_renamed(state, stored, self) {
             return Ok(());
         }
         may_move(state, stored)
     }
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
-        local::refuse_deleted(self)?;
-        let name = &self.metadata.name;
-        if state.cluster().is_some_and(|cluster| cluster.spec.backups.pool.as_ref() == Some(name)) {
-            let message = format!(
-                "cannot delete pool {name}: the cluster backs itself up there; choose another pool with `dunlin cluster set --backup-pool`"
-            );
-            return Err(Rejected::new(ErrorCode::InUse, message));
-        }
-        unused(state, self, "delete")
+        refuse_needed(state, self, "delete")?;
+        unused(state, self, "delete").map_err(|refusal| ownership::with_way_out(state, self, refusal))
     }
 
     fn gone(&self, draft: &mut Draft<'_>) {
@@ -124,7 +118,7 @@ impl Plain for Pool {
         if self.spec.remove_directory {
             // The marker goes with the directory, so a later one is prepared anew.
             let mut pool = draft.take::<Pool>(self.metadata.uid)?;
-            (pool.status.prepared_by, pool.status.keeper) = (None, None);
+            (pool.status.prepared_by, pool.status.keeper, pool.status.readopting) = (None, None, false);
             draft.put(pool);
         }
         note_schedules(draft, self.metadata.uid)
@@ -207,7 +201,7 @@ fn may_move(state: &State, pool: &Pool) -> Result<(), Rejected> {
 }
 
 /// Refuses while the pool has volumes, backups, images or disks, also disks that a process still has.
-fn unused(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
+pub(crate) fn unused(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
     let name = &pool.metadata.name;
     if let Some(task) = state.active_tasks().find(|task| is_moving(task, name)) {
         let message = format!("cannot {verb} pool {name}: task {} moves disks", task.metadata.name);
@@ -342,8 +336,7 @@ fn used_by(vm: &Vm) -> BTreeSet<Name> {
 /// another VM names one of these files by its path.
 pub(crate) fn emptied_of(state: &State, vm: &Vm) -> BTreeSet<Name> {
     let (mut pools, uid) = (used_by(vm), vm.metadata.uid.to_string());
-    let has_files =
-        |pool: &&Name| state.pool_named(pool).is_some_and(|pool| pool.spec.kind().can(PoolVerb::Disks));
+    let has_files = |pool: &&Name| state.pool_named(pool).is_some_and(|pool| pool.spec.can(PoolVerb::Disks));
     pools.extend(vm.spec.pools().into_iter().filter(has_files).cloned());
     if let Some(task) = vm.status.task.and_then(|task| state.task(task)) {
         // A copy that a task has begun is removed too.
@@ -398,7 +391,7 @@ pub(crate) fn settle(draft: &mut Draft) {
     };
     let has_work = |pool: &&Pool| {
         let is_settled = pool.status.prepared_by.is_some() && pool.status.discard.is_empty() && is_kept(pool);
-        (pool.spec.kind().can(PoolVerb::Backups) || pool.spec.kind().is_block_storage())
+        (pool.spec.kind().has_backups() || pool.spec.kind().is_block_storage())
             && !is_settled
             && !pool.spec.remove_directory
     };
@@ -410,7 +403,9 @@ pub(crate) fn settle(draft: &mut Draft) {
         let is_sound =
             |seen: &&HostPool| seen.problem.is_empty() && (marked.is_none() || seen.prepared_by == marked);
         let report = |host| seen_by(host, &pool).filter(is_sound);
-        let prepared_by = marked.or_else(|| state.hosts().find_map(|host| report(host)?.prepared_by));
+        let mut markers = state.hosts().filter_map(|host| Some((host, report(host)?.prepared_by?)));
+        let is_current = |(host, by): &(&Host, HostId)| !ownership::is_outdated(&pool, host, *by);
+        let prepared_by = marked.or_else(move || Some(markers.find(is_current)?.1));
         let is_able =
             |host: &&Host| host.status.phase == HostPhase::Up && seen_by(host, &pool).iter().any(is_sound);
         let reports = state.lookup(Lookup::Discarded).filter(is_able).filter_map(report);
@@ -419,6 +414,7 @@ pub(crate) fn settle(draft: &mut Draft) {
         let first = || state.hosts().filter(is_able).min_by_key(|host| &host.metadata.name);
         let keeper = stays.or_else(first).map(|host| host.metadata.uid);
         (pool.status.prepared_by, pool.status.keeper) = (prepared_by, keeper);
+        pool.status.readopting &= prepared_by.is_none();
         pool.status.discard.retain(|owner| !discarded.contains(owner));
         draft.put(pool);
     }

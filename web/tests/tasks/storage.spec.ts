@@ -200,6 +200,30 @@ test("verify backups and reclaim their space", async ({ page }) => {
   await review(page, "Tasks");
 });
 
+test("copy a backup to another pool", async ({ page }) => {
+  startVm("blog", "--disk size=8,pool=nas");
+  const { name } = json("vm backup blog --to nas --wait").metadata;
+  await addPool(page, "far");
+  await expect.poll(() => json("pool show far").status.prepared_by).toBeDefined();
+  await visit(page, "/storage/backups");
+  await complete(page, [`Actions for ${name}`, "Copy"], { "Name of the copy": "blog-far", "Storage pool": "far" });
+  await expect.poll(() => json("get backup blog-far").status.phase).toBe("Ready");
+});
+
+test("follow the pool of another cluster, take it over and forget it", async ({ page }) => {
+  await addPool(page, "theirs");
+  await complete(page, ["Actions for theirs", "Forget"]);
+  await expect(row(page, "theirs")).toBeHidden();
+  const Path = `${CLUSTER}/theirs`;
+  const fields = { Name: "theirs", Kind: "directory", Path, "Only read the backups of another cluster": true };
+  await complete(page, "Add pool", fields);
+  await expect.poll(() => json("pool show theirs").status.prepared_by).toBeDefined();
+  expect(json("pool show theirs").status.verbs).toBeUndefined();
+  await complete(page, ["Actions for theirs", "Take over"]);
+  await expect.poll(() => json("pool show theirs").status.verbs).toContain("backups");
+  dunlin("pool forget theirs");
+});
+
 test("recover a VM from files that were restored on the storage", async ({ page }) => {
   await addPool(page, "lost", { "Take it over from another cluster": true });
   expect(json("pool show lost").spec.adopt).toBe(true);

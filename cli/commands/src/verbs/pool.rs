@@ -128,6 +128,9 @@ pub struct CreateArgs {
     /// `pool verify` adds its backups
     #[arg(long)]
     adopt: bool,
+    /// Only read the backups of the cluster that owns the storage: they are listed as they come, and can be restored
+    #[arg(long, conflicts_with_all = ["adopt", "encrypt", "ceph", "san", "iscsi"])]
+    follow: bool,
     /// Declare that the directory's file locks work across hosts and block a host that has lost its locks; highly available VMs then
     /// need no BMC. Implied by --nfs
     #[arg(long, conflicts_with = "iscsi")]
@@ -182,6 +185,7 @@ impl CreateArgs {
         let mut spec = PoolSpec {
             description,
             adopt,
+            follow: self.follow,
             nfs,
             iscsi,
             ceph,
@@ -256,7 +260,7 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
             // Before the wait, which may fail: the key is shown only here.
             key_args.done(session.format, "created", create(session, pool).await?, key)?;
             if wait.wait {
-                readiness::until_ready(&session.fleet, &name, Duration::from_secs(wait.wait_s)).await?;
+                readiness::until_ready(&session.fleet, &name, Duration::from_secs(wait.wait_s), &[]).await?;
             }
             Ok(())
         }

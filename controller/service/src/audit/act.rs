@@ -191,6 +191,6 @@ fn named(what: &str, name: Option<&Name>) -> String {
     name.map_or_else(String::new, |name| format!("{what} {name}"))
 }
 
-fn listed<'a>(names: impl Iterator<Item = &'a Name>) -> String {
-    names.map(Name::as_str).collect::<Vec<_>>().join(", ")
+fn listed(names: impl Iterator<Item = impl std::fmt::Display>) -> String {
+    names.map(|name| name.to_string()).collect::<Vec<_>>().join(", ")
 }

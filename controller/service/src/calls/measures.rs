@@ -123,7 +123,6 @@ fn measure_pools(state: &State) {
         known.map(|(pool, mib)| (vec![pool.metadata.name.as_str()], mib << 20))
     };
     metrics::POOL_SIZE.set_all(of(|_, room| Some(room.total_mib).filter(|mib| *mib > 0)));
-    metrics::POOL_FREE
-        .set_all(of(|pool, room| room.free_mib.filter(|_| pool.spec.kind().can(PoolVerb::Limits))));
+    metrics::POOL_FREE.set_all(of(|pool, room| room.free_mib.filter(|_| pool.spec.can(PoolVerb::Limits))));
     metrics::POOL_PROMISED.set_all(of(|_, room| Some(room.promised_mib)));
 }

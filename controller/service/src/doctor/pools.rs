@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dunlin_model::backup::BackupPhase;
 use dunlin_model::capabilities::HostPool;
 use dunlin_model::host::HostPhase;
-use dunlin_model::pool::Pool;
+use dunlin_model::pool::{Pool, REMOVAL_FAILS};
 use dunlin_model::pool_kind::PoolKind;
 use dunlin_model::{Level, Name, Timestamp};
 use dunlin_state::State;
@@ -70,7 +70,12 @@ fn report_warnings(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
         _ => "`dunlin pool show` lists the hosts that report it",
     };
     for warning in reports.flat_map(|(_, seen)| seen.warnings).collect::<BTreeSet<_>>() {
-        say(found, Grade::Warning, "pool", &format!("pool {}", pool.metadata.name), warning, advice);
+        let grade = if warning.contains("HEALTH_ERR") { Grade::Error } else { Grade::Warning };
+        let advice = match warning.starts_with(REMOVAL_FAILS) {
+            true => "remove the cause: a host tries again every few seconds",
+            false => advice,
+        };
+        say(found, grade, "pool", &format!("pool {}", pool.metadata.name), warning, advice);
     }
 }
 
@@ -104,7 +109,7 @@ fn look_at_room(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
 
 /// Reports backups that leave the cluster's own storage unencrypted.
 fn check_encryption(pool: &Pool, found: &mut Vec<Finding>) {
-    if let (Some(bucket), None) = (pool.spec.s3.as_deref(), &pool.spec.backup_key) {
+    if let (Some(bucket), None, false) = (pool.spec.s3.as_deref(), &pool.spec.backup_key, pool.spec.follow) {
         let what = format!("its backups are not encrypted: whoever can read {bucket} has the guests' data");
         let advice = "run `dunlin pool set --encrypt` while it has no backups, or create another pool";
         say(found, Grade::Warning, "backup", &format!("pool {}", pool.metadata.name), what, advice);
@@ -153,7 +158,12 @@ fn look_at_backups(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
     let damaged = ours.filter(|backup| is_damaged(backup.status.phase)).count();
     if damaged > 0 {
         let what = format!("{damaged} backups are damaged");
-        let advice = "back their VMs up again and run `dunlin pool verify`: a new backup can repair old ones; delete any that remain damaged";
+        let advice = match pool.spec.follow {
+            true => "verify the pool in the cluster that owns it",
+            false => {
+                "back their VMs up again and run `dunlin pool verify`: a new backup can repair old ones; delete any that remain damaged"
+            }
+        };
         say(found, Grade::Warning, "backup", &about, what, advice);
     } else if let Some(met) = damage_met(state, pool) {
         let what = format!(

@@ -5,9 +5,9 @@
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus, CheckedBackup, CheckedBackups};
 use dunlin_model::event::EventLevel;
 use dunlin_model::task::{Act, Task, TaskPhase};
-use dunlin_model::{BackupId, ErrorCode, Kind, Level, Name, PoolId, TaskId, Timestamp};
+use dunlin_model::{BackupId, ErrorCode, Kind, Labels, Level, Name, PoolId, TaskId, Timestamp};
 
-use super::named;
+use super::{is_followed, named, refuse_needed};
 use crate::draft::Draft;
 use crate::project_identity::{assign_backup, disown_succeeded, matched_by_name};
 use crate::{Rejected, State, Typed as _, act};
@@ -18,6 +18,8 @@ const MAKING_MAX_MS: u64 = 24 * 3_600_000;
 const LISTING_MAX_MS: u64 = 3_600_000;
 /// Message of a backup that is missing in its pool.
 const MISSING: &str = "its file is missing in the storage pool";
+/// The name of the VM of a backup whose manifest cannot be read.
+const UNKNOWN_VM: &str = "unknown";
 
 /// Stores the results for some backups. The last of them end the task, which fails if the pool has damaged backups.
 pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBackups) -> Result<(), Rejected> {
@@ -57,6 +59,9 @@ pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBacku
 }
 
 fn note(draft: &mut Draft<'_>, pool: &Name, verify: bool, one: &CheckedBackup) -> Result<(), Rejected> {
+    if one.backup.is_some() && draft.state.backup(one.uid).is_some_and(|known| is_unreadable(known, pool)) {
+        draft.remove(Kind::Backup, one.uid.0);
+    }
     let backup = match (draft.state.backup(one.uid).cloned(), &one.backup) {
         // Its host had stored the backup, but was lost before it could report that, or this state was restored from before the report.
         (Some(known), Some(found))
@@ -79,6 +84,9 @@ fn note(draft: &mut Draft<'_>, pool: &Name, verify: bool, one: &CheckedBackup) -
             Some(adopted) => adopted,
             None => return Ok(()),
         },
+        (None, None) if draft.state.level() >= Level::UNREADABLE_BACKUPS && !one.damage.is_empty() => {
+            return add_unreadable(draft, pool, one);
+        }
         _ => return Ok(()),
     };
     match backup.status.phase {
@@ -119,15 +127,37 @@ pub(super) fn damage(draft: &mut Draft<'_>, mut backup: Backup, why: &str) {
     draft.put(backup);
 }
 
-/// Adds a backup that is in the pool but not in the state. None if it is being deleted, or if there are too many backups.
+/// Not if it is being deleted, or if there are too many backups.
+fn may_add(state: &State, uid: BackupId) -> bool {
+    let is_doomed = state.pools().any(|pool| pool.status.discard.contains(&uid.0));
+    !is_doomed && state.count(Kind::Backup) < state.backups_max()
+}
+
+/// Gives a name to a backup of which only the uid is known, so that it can be deleted: it keeps all data in its pool from being reclaimed.
+fn add_unreadable(draft: &mut Draft<'_>, pool: &Name, one: &CheckedBackup) -> Result<(), Rejected> {
+    if may_add(draft.state, one.uid) {
+        let vm_name: Name = UNKNOWN_VM.parse()?;
+        let name = named(&vm_name, "unreadable", one.uid);
+        let metadata = draft.new_metadata::<Backup, _>(one.uid, one.uid.0, &name, &Labels::new())?;
+        let spec = BackupSpec::new(vm_name, pool.clone());
+        damage(draft, Backup { metadata, spec, status: BackupStatus::default() }, &one.damage);
+    }
+    Ok(())
+}
+
+fn is_unreadable(backup: &Backup, pool: &Name) -> bool {
+    let spec = &backup.spec;
+    spec.pool == *pool && spec.vm_name.as_str() == UNKNOWN_VM && backup.status.vm.is_none()
+}
+
+/// Adds a backup that is in the pool but not in the state, if it may be added.
 fn adopted(
     draft: &mut Draft<'_>,
     pool: &Name,
     one: &CheckedBackup,
     found: &Backup,
 ) -> Result<Option<Backup>, Rejected> {
-    let is_doomed = draft.state.pools().any(|pool| pool.status.discard.contains(&one.uid.0));
-    if is_doomed || draft.state.count(Kind::Backup) >= draft.state.backups_max() {
+    if !may_add(draft.state, one.uid) {
         return Ok(None);
     }
     let name = match draft.state.backup_named(&found.metadata.name) {
@@ -149,21 +179,30 @@ fn adopted(
 /// Marks backups as missing that should have been among the checked ones: a host lists all backups in the pool, in the order of their uids.
 fn miss(draft: &mut Draft<'_>, pool: &Name, begun: Timestamp, checked: &CheckedBackups) {
     let (state, last) = (&*draft.state, checked.backups.last().map(|one| one.uid));
+    let is_followed = is_followed(state, pool);
     let is_past = |uid: BackupId| !checked.is_last && last.is_none_or(|last| uid > last);
     let is_missing = |backup: &&Backup| {
         let uid = backup.metadata.uid;
         checked.after.is_none_or(|after| uid > after)
             && backup.spec.pool == *pool
-            && backup.status.phase == BackupPhase::Ready
             && checked.backups.iter().all(|one| one.uid != uid)
-            && was_there(state, backup, begun)
+            && match is_followed {
+                // Another check, which began later, may have found a newer one.
+                true => backup.metadata.created <= begun,
+                false => backup.status.phase == BackupPhase::Ready && was_there(state, backup, begun),
+            }
     };
     let from = (Kind::Backup, checked.after.map_or(uuid::Uuid::nil(), |after| after.0));
     let later = state.objects.range(from..).map_while(|(_, object)| Backup::of(object));
     let missing: Vec<Backup> =
         later.take_while(|backup| !is_past(backup.metadata.uid)).filter(is_missing).cloned().collect();
     for backup in missing {
-        damage(draft, backup, MISSING);
+        // The owner of a followed pool deletes backups all the time.
+        if is_followed && refuse_needed(draft.state, &backup).is_ok() {
+            draft.remove(Kind::Backup, backup.metadata.uid.0);
+        } else {
+            damage(draft, backup, MISSING);
+        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! Keeps the backups of a pool readable when its settings change.
 
+use dunlin_model::backup::{Backup, BackupPhase};
 use dunlin_model::backup_key::BackupKey;
 use dunlin_model::pool::Pool;
-use dunlin_model::{ErrorCode, Invalid};
+use dunlin_model::pool_kind::PoolVerb;
+use dunlin_model::{ErrorCode, Invalid, Level, Name};
 
 use crate::{Rejected, State};
 
@@ -22,7 +24,12 @@ pub(super) fn refuse_change(state: &State, stored: &Pool, pool: &Pool) -> Result
     }
     let key = |pool: &Pool| pool.spec.backup_key.as_ref()?.expose().parse::<BackupKey>().ok();
     let name = &pool.metadata.name;
-    if key(stored) == key(pool) || state.backups().all(|backup| backup.spec.pool != *name) {
+    // A backup that has failed because of a wrong key must not keep the right one out.
+    let needs_key =
+        |backup: &Backup| backup.status.phase != BackupPhase::Failed || state.level() < Level::KEY_CHECKS;
+    if key(stored) == key(pool)
+        || !state.backups().any(|backup| backup.spec.pool == *name && needs_key(backup))
+    {
         return Ok(());
     }
     let message = format!(
@@ -39,5 +46,7 @@ pub(super) fn refuse_shared_bucket(state: &State, pool: &Pool) -> Result<(), Rej
         |other: &&Pool| other.metadata.name != pool.metadata.name && url(other).as_ref() == Some(&own);
     let Some(other) = state.pools().find(has_it) else { return Ok(()) };
     let problem = format!("{own} belongs to pool {}", other.metadata.name);
-    Err(Invalid::new("spec.s3.prefix", problem, "another bucket or prefix").into())
+    let allowed =
+        if pool.spec.follow { "the same after `dunlin pool forget`" } else { "another bucket or prefix" };
+    Err(Invalid::new("spec.s3.prefix", problem, allowed).into())
 }

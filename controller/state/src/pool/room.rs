@@ -38,7 +38,7 @@ fn seen_now<'a>(state: &'a State, pool: &'a Pool) -> impl Iterator<Item = &'a Ho
 /// The pool with the reported size and alarm, and its room, if the report changes either. Only for pools with limits: in a
 /// pool of LUNs users decide how full it is, and in the pool `local` each host reports its own storage alone.
 fn judge(state: &State, seen: &HostPool) -> Option<(Pool, PoolRoom)> {
-    let is_limited = |pool: &&Pool| pool.spec.kind().can(PoolVerb::Limits);
+    let is_limited = |pool: &&Pool| pool.spec.can(PoolVerb::Limits);
     let pool = state.pool(seen.uid).filter(is_limited).filter(|_| seen.is_ready())?;
     let room = room_of(state, pool, seen.total_mib, Some(seen.free_mib));
     let since = pool.status.nearly_full;

@@ -8,6 +8,7 @@ type Line = Schema["AuditLine"];
 /** By the act, or else the verb. The first word is a verb, `@` the object, and `#` the detail. */
 const PHRASES: Record<string, string> = {
   adopt: "adopt @",
+  "adopt-pool": "take over @",
   approve: "approve @",
   audit: "read the audit log",
   authenticate: "access @",
@@ -37,6 +38,7 @@ const PHRASES: Record<string, string> = {
   "enable-two-factor": "set up two-factor login for @",
   exec: "execute a command in @",
   fence: "fence @",
+  "forget-pool": "forget @",
   freeze: "freeze the file systems of @",
   "import-image": "import @ #",
   join: "join the cluster as @",

@@ -4,6 +4,7 @@ import type { Schema } from "../../api/types";
 import { capitalized, words } from "../../format";
 
 const TITLES: Record<string, string> = {
+  "adopt pool": "Takeover",
   "check backups": "Backup verification",
   "confirm off": "Power-off confirmation",
   "copy volume": "Copy",
@@ -14,6 +15,7 @@ const TITLES: Record<string, string> = {
   "drop snapshot": "Snapshot deletion",
   fence: "Fencing",
   "force confirm off": "Power-off confirmation",
+  "forget pool": "Removal from the cluster",
   "import image": "Image import",
   maintain: "Maintenance",
   "move disk": "Disk move",

@@ -1,4 +1,4 @@
-import { ArchiveRestore, CalendarClock, Database, Eraser, LogOut, Pencil, Plus } from "lucide-react";
+import { ArchiveRestore, CalendarClock, Database, Eraser, Flag, LogOut, Pencil, Plus, Unlink } from "lucide-react";
 import { type ReactNode } from "react";
 import { useCan, type Can } from "../../api/account";
 import { startTask } from "../../api/objects";
@@ -7,7 +7,7 @@ import type { Pool } from "../../api/types";
 import { mib } from "../../format";
 import { dialogAction } from "../../ui/actions";
 import { Button } from "../../ui/Button";
-import { deletion } from "../../ui/confirm";
+import { confirm, deletion } from "../../ui/confirm";
 import { openDialog } from "../../ui/Dialog";
 import { None, ObjectLink, Status, Usage } from "../../ui/display";
 import type { Action, Actions } from "../../ui/Menu";
@@ -35,9 +35,42 @@ function backupActions(pool: Pool): Actions {
 
 const contentActions = (pool: Pool, { name } = pool.metadata): Actions => [
   ...(supports(pool, "backups") ? backupActions(pool) : []),
+  ...(pool.spec.follow ? verificationActions(pool) : []),
   supports(pool, "drain") && dialogAction("Drain", LogOut, <DrainPool name={name} />),
   supports(pool, "recovery") && dialogAction("Recover VMs", ArchiveRestore, <Recover name={name} />),
 ];
+
+const adoption = (name: string): Action => ({
+  label: "Take over",
+  icon: Flag,
+  run: () =>
+    confirm({
+      title: `Take over pool ${name}?`,
+      submit: "Take over",
+      consequence: "Its storage gets the marker of this cluster. Another cluster that uses it is locked out.",
+      run: () => startTask("Pool", name, "adopt_pool"),
+      done: `Taking over pool ${name}`,
+    }),
+});
+
+const KEY_WARNING = " The cluster forgets its backup key too: unless you have saved that, the backups are lost.";
+
+const forgetting = ({ metadata: { name }, spec }: Pool): Action => ({
+  label: "Forget",
+  icon: Unlink,
+  run: () =>
+    confirm({
+      title: `Forget pool ${name}?`,
+      submit: "Forget",
+      consequence: `The pool leaves this cluster with its backups, volumes and images. All of them stay in the storage.${spec.backup_key ? KEY_WARNING : ""}`,
+      run: () => startTask("Pool", name, { forget_pool: { key_saved: true } }),
+      done: `Forgot pool ${name}`,
+    }),
+});
+
+/** It is followed, or no host finds the marker of this cluster. */
+const isAdoptable = ({ spec, status }: Pool): boolean =>
+  !spec.local && !spec.iscsi && (!!spec.follow || Object.values(status.hosts ?? {}).every(({ problem }) => problem));
 
 export const editAction = (pool: Pool): Action => dialogAction("Edit pool", Pencil, <EditPool pool={pool} />);
 
@@ -45,6 +78,8 @@ export function actionsOf(pool: Pool, can: Can): Actions {
   return [
     can("update", "Pool") && editAction(pool),
     ...(can("update", "Pool") ? contentActions(pool) : []),
+    can("update", "Pool") && isAdoptable(pool) && adoption(pool.metadata.name),
+    can("delete", "Pool") && !pool.spec.local && forgetting(pool),
     can("delete", "Pool") &&
       !pool.spec.local &&
       deletion(

@@ -76,6 +76,7 @@ export function poolSpecOf(type: PoolType, values: Values): Pool["spec"] {
     lock_timeout_s: values.integer("lock_timeout_s"),
     backup_key: values.optional("backup_key"),
     adopt: values.flag("adopt"),
+    follow: values.flag("follow"),
     maintenance: values.flag("maintenance"),
   };
 }

@@ -130,6 +130,13 @@ export function AddPool(): ReactNode {
       />
       <PoolFields type={type} />
       {BACKUP_TYPES.includes(type) && <EncryptionFields isDefault={type === "s3"} />}
+      {BACKUP_TYPES.includes(type) && (
+        <Checkbox
+          name="follow"
+          label="Only read the backups of another cluster"
+          hint="They are listed as they come, and can be restored. Nothing is written there."
+        />
+      )}
       {type !== "iscsi" && (
         <Checkbox
           name="adopt"

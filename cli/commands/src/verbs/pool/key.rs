@@ -30,7 +30,7 @@ impl KeyArgs {
     /// The same with the default for a new pool.
     pub(super) fn key_of_new(&self, pool: &PoolSpec) -> Result<Option<Secret>, Failure> {
         match self.key()? {
-            None if pool.s3.is_some() && pool.adopt => {
+            None if pool.s3.is_some() && (pool.adopt || pool.follow) => {
                 let expected = "the key of the backups in the bucket, or --no-encrypt";
                 Err(Invalid::new("--backup-key-file", "is missing", expected).into())
             }

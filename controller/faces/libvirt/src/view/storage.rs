@@ -224,7 +224,7 @@ impl View<'_> {
         }
         let fits = |pool: &Cow<'_, Pool>| {
             !pool.spec.local
-                && pool.spec.kind().can(PoolVerb::Upload)
+                && pool.spec.can(PoolVerb::Upload)
                 && pool.spec.plans().next().is_none()
                 && !pool.metadata.labels.contains_key(DEFINED_BY.0)
         };

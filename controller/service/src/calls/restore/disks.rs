@@ -91,7 +91,7 @@ impl Plan<'_> {
         // No disk can be made in a pool of LUNs. What was a LUN becomes a disk on the VM's host, like other disks on the network.
         let state = self.state;
         let takes_disks = |pool: &&Name| {
-            !is_local(pool) && state.pool_named(pool).is_none_or(|pool| pool.spec.kind().can(PoolVerb::Disks))
+            !is_local(pool) && state.pool_named(pool).is_none_or(|pool| pool.spec.can(PoolVerb::Disks))
         };
         let pool = disk.pool.as_ref().filter(takes_disks)?;
         let Some(why) = self.why_gone(pool).filter(|_| self.can_tell()) else { return Some(pool.clone()) };

@@ -129,12 +129,7 @@ fn image_for(
 ) -> Result<DiskImage, Fault> {
     let from = ClonedFrom::new(snapshot.metadata.uid, disk.name.clone());
     let keeps_images = |pool: &Name| {
-        steps
-            .node
-            .replica
-            .read()
-            .pool_named(pool)
-            .is_some_and(|pool| pool.spec.kind().can(PoolVerb::LinkedDisks))
+        steps.node.replica.read().pool_named(pool).is_some_and(|pool| pool.spec.can(PoolVerb::LinkedDisks))
     };
     let pool = disk.pool.as_ref().filter(|pool| clone.linked || was_in == Some(*pool) && keeps_images(pool));
     let name = match pool {

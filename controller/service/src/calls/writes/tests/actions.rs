@@ -51,7 +51,7 @@ drawn! {
     CreateSnapshot: 9 take_snapshot;
     UpdateSnapshot: 1 describe_snapshot;
     DeleteSnapshot: 2 delete_snapshot;
-    CreateTask: 9 revert, 6 act_on_guest, 5 move_disks, 4 move_volume, 1 discard_disk, 2 workflows::recover;
+    CreateTask: 9 revert, 6 act_on_guest, 5 move_disks, 4 move_volume, 1 discard_disk, 2 workflows::recover, 1 change_ownership;
     CancelTask: 1 cancel_task;
     PauseTask: 1 pause_maintenance;
     CreateMigration: 3 migrate;
@@ -389,7 +389,11 @@ fn create_object(turn: &mut Turn<'_>) -> Done {
         ),
         3 | 4 => (Kind::SecurityGroup, dice.pick(&GROUPS), json!({})),
         5 => (Kind::Network, network, json!({"subnet": subnet})),
-        6 => (Kind::Pool, any_pool, json!({"path": format!("/srv/{any_pool}"), "trust_locks": true})),
+        6 => (
+            Kind::Pool,
+            any_pool,
+            json!({"path": format!("/srv/{any_pool}"), "trust_locks": true, "follow": shareable}),
+        ),
         7 => (Kind::FloatingAddress, "web", json!({"address": dice.one_in(2).then_some("192.0.2.51")})),
         _ => (Kind::DeviceClass, "gpu", json!({"matches": [{"id": "10de:2204"}], "all_projects": true})),
     };
