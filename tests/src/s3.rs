@@ -16,9 +16,11 @@ pub use proxy::{Fault, Proxy};
 
 /// Name of the bucket.
 pub const BUCKET: &str = "vms";
-/// The only access key.
+/// An access key that can only read and list.
+pub const READER_KEY: &str = "test-reader-key";
+/// The access key that can do everything.
 pub const ACCESS_KEY: &str = "test-access-key";
-/// Its secret.
+/// The secret of both.
 pub const SECRET_KEY: &str = "test/secret+key";
 /// Limit for the start, which takes 10 s.
 const START_LIMIT: Duration = Duration::from_secs(120);
@@ -40,6 +42,29 @@ impl Server {
     /// Starts it, and waits until the bucket takes objects.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_on("127.0.0.1")
+    }
+
+    /// The same with object lock.
+    pub fn start_locking() -> anyhow::Result<Self> {
+        let server = Self::start()?;
+        server.curl("", &["-X", "DELETE"])?;
+        server.curl("", &["-X", "PUT", "-H", "x-amz-bucket-object-lock-enabled: true"])?;
+        Ok(server)
+    }
+
+    /// The key and ID of the first 1000 versions and delete markers.
+    pub fn versions(&self) -> anyhow::Result<Vec<(String, String)>> {
+        let xml = String::from_utf8(self.curl("?versions=", &[])?)?;
+        let values = |tag: &str| -> Vec<String> {
+            xml.split(tag).skip(1).filter_map(|rest| Some(rest.split('<').next()?.to_owned())).collect()
+        };
+        Ok(values("<Key>").into_iter().zip(values("<VersionId>")).collect())
+    }
+
+    /// Deletes a version for good, if its lock allows that.
+    pub fn delete_version(&self, key: &str, id: &str) -> anyhow::Result<()> {
+        let options = ["-X", "DELETE", "-H", "x-amz-bypass-governance-retention: true"];
+        self.curl(&format!("{key}?versionId={id}"), &options).map(drop)
     }
 
     /// The same with S3 on another address of this machine, which hosts reach without a proxy.
@@ -133,8 +158,11 @@ impl Server {
 
 fn write_credentials(folder: &Path) -> anyhow::Result<()> {
     let credentials = json!([{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]);
-    let identities =
-        json!({"identities": [{"name": "test", "credentials": credentials, "actions": ["Admin"]}]});
+    let reader = json!([{"accessKey": READER_KEY, "secretKey": SECRET_KEY}]);
+    let identities = json!({"identities": [
+        {"name": "test", "credentials": credentials, "actions": ["Admin"]},
+        {"name": "reader", "credentials": reader, "actions": ["Read", "List"]},
+    ]});
     std::fs::write(folder.join("identities.json"), identities.to_string())?;
     std::fs::write(folder.join("secret"), format!("{SECRET_KEY}\n"))?;
     let request = "req -x509 -newkey ed25519 -nodes -subj /CN=s3 -keyout key.pem -out cert.pem";

@@ -3,6 +3,8 @@
 //! Every request is idempotent, so one whose response is lost is simply repeated.
 
 mod error;
+mod lock;
+mod versions;
 
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -90,12 +92,15 @@ pub(crate) struct Page {
     pub(crate) date: SystemTime,
 }
 
+type Parameters<'a> = &'a [(&'a str, &'a str)];
+
 #[derive(Clone, Copy)]
 enum Request<'a> {
-    Get { bytes_max: u64 },
-    Put(&'a Bytes),
+    Get { bytes_max: u64, query: Parameters<'a> },
+    Put { content: &'a Bytes, query: Parameters<'a>, headers: Parameters<'a> },
     Delete,
     List { token: Option<&'a str> },
+    ListVersions { query: Parameters<'a> },
 }
 
 struct Response {
@@ -125,6 +130,11 @@ impl Client {
         Self { retry_max, ..self.clone() }
     }
 
+    /// The time whose objects are read in place of the present ones.
+    pub(crate) fn as_of(&self) -> Option<SystemTime> {
+        self.shared.settings.as_of.map(|time| SystemTime::UNIX_EPOCH + Duration::from_millis(time.0))
+    }
+
     /// The URL of an object, for messages.
     pub(crate) fn url(&self, key: &str) -> String {
         format!("{}/{key}", self.shared.settings)
@@ -132,14 +142,22 @@ impl Client {
 
     /// The content of an object, cut off soon after `bytes_max`. None: the bucket has no such object.
     pub(crate) async fn get(&self, key: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, S3Error> {
-        match self.send(key, Request::Get { bytes_max }).await {
+        let version = match self.as_of() {
+            Some(time) => match self.version_at(key, time).await? {
+                None => return Ok(None),
+                version => version,
+            },
+            None => None,
+        };
+        let query = Vec::from_iter(version.as_deref().map(|id| ("versionId", id)));
+        match self.send(key, Request::Get { bytes_max, query: &query }).await {
             Err(error) if error.cause.is_no_such_key() => Ok(None),
             response => Ok(Some(response?.body)),
         }
     }
 
     pub(crate) async fn put(&self, key: &str, content: Vec<u8>) -> Result<(), S3Error> {
-        self.send(key, Request::Put(&content.into())).await.map(drop)
+        self.send(key, Request::Put { content: &content.into(), query: &[], headers: &[] }).await.map(drop)
     }
 
     /// It is no error if there is no such object.
@@ -152,6 +170,9 @@ impl Client {
 
     /// One page of the objects whose keys begin with `prefix`.
     pub(crate) async fn page(&self, prefix: &str, token: Option<&str>) -> Result<Page, S3Error> {
+        if let Some(time) = self.as_of() {
+            return self.page_at(prefix, token, time).await;
+        }
         let response = self.send(prefix, Request::List { token }).await?;
         let page = parse_page(&response, &self.shared.prefix, token);
         page.map_err(|why| S3Error { url: self.url(prefix), cause: Cause::List(why) })
@@ -200,18 +221,22 @@ impl Shared {
         let (http, key, credentials) =
             (self.http()?, format!("{}{key}", self.prefix), Some(&self.credentials));
         Ok(match request {
-            Request::Get { .. } => {
-                http.get(self.bucket.get_object(credentials, &key).sign(SIGNATURE_LIFETIME))
+            Request::Get { query, .. } => http.get(self.sign_get(&key, query)),
+            Request::ListVersions { query } => {
+                http.get(self.sign_get("", &[query, &[("versions", ""), ("prefix", &key)]].concat()))
             }
             Request::Delete => {
                 http.delete(self.bucket.delete_object(credentials, &key).sign(SIGNATURE_LIFETIME))
             }
-            Request::Put(content) => {
+            Request::Put { content, query, headers } => {
                 // The one checksum that every server verifies. Buckets with object lock demand it.
                 let md5 = BASE64_STANDARD.encode(Md5::digest(content));
                 let mut put = self.bucket.put_object(credentials, &key);
-                put.headers_mut().insert("content-md5", md5.clone());
-                let put = http.put(put.sign(SIGNATURE_LIFETIME)).header("content-md5", md5);
+                let headers = [headers, &[("content-md5", &md5)]].concat();
+                query.iter().for_each(|(name, value)| put.query_mut().insert(*name, *value));
+                headers.iter().for_each(|(name, value)| put.headers_mut().insert(*name, *value));
+                let put = http.put(put.sign(SIGNATURE_LIFETIME));
+                let put = headers.iter().fold(put, |put, (name, value)| put.header(*name, *value));
                 put.header(CONTENT_LENGTH, content.len()).body(content.clone())
             }
             Request::List { token } => {
@@ -225,13 +250,19 @@ impl Shared {
         })
     }
 
+    fn sign_get(&self, key: &str, query: Parameters<'_>) -> Url {
+        let mut get = self.bucket.get_object(Some(&self.credentials), key);
+        query.iter().for_each(|(name, value)| get.query_mut().insert(*name, *value));
+        get.sign(SIGNATURE_LIFETIME)
+    }
+
     async fn attempt(&self, key: &str, request: Request<'_>) -> Result<Response, Cause> {
-        let sent_bytes = if let Request::Put(content) = request { content.len() as u64 } else { 0 };
+        let sent_bytes = if let Request::Put { content, .. } = request { content.len() as u64 } else { 0 };
         let limit = SILENCE_MAX + Duration::from_secs(sent_bytes / UPLOAD_BYTES_S_MIN);
         let mut response = timeout(limit, self.sign(key, request)?.send()).await??;
         let status = response.status();
         let bytes_max = match request {
-            Request::Get { bytes_max } if status.is_success() => bytes_max,
+            Request::Get { bytes_max, .. } if status.is_success() => bytes_max,
             _ => XML_BYTES_MAX,
         };
         let mut body = Vec::new();

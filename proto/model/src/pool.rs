@@ -288,6 +288,9 @@ impl PoolSpec {
             PoolKind::San(lun) => lun.validate().map_err(|e| e.under("spec.san"))?,
             PoolKind::S3(bucket) => {
                 bucket.validate().map_err(|e| e.under("spec.s3"))?;
+                if bucket.as_of.is_some() && !self.follow {
+                    return Err(Invalid::new("spec.s3.as_of", "the past is read-only", "a followed pool"));
+                }
                 self.refuse_directory("the pool is an S3 bucket")?;
                 return self.validate_schedules();
             }

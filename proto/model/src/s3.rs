@@ -8,12 +8,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::invalid::in_range;
-use crate::{Invalid, Secret};
+use crate::{Invalid, Level, Secret, Timestamp};
 
 /// Longest name, prefix or credential, bytes. A key in S3 has at most 1024, with the name of the object.
 const TEXT_BYTES_MAX: usize = 512;
 /// Longest list of certificates, bytes: every host is sent it.
 const CA_BYTES_MAX: u64 = 16 << 10;
+/// Longest lock, days: ten years. Nobody can lift one that was set by mistake.
+const LOCK_DAYS_MAX: u64 = 3_660;
 /// Providers whose endpoints are called `s3.REGION.DOMAIN`.
 const REGIONAL_DOMAINS: [&str; 3] = ["amazonaws.com", "backblazeb2.com", "wasabisys.com"];
 
@@ -41,6 +43,12 @@ pub struct S3Bucket {
     pub access_key: Secret,
     /// Secret access key. It is never shown.
     pub secret_key: Secret,
+    /// Nobody can delete a new backup or its data for at least so many days. The bucket must have object lock. None: they are not locked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock_days: Option<u32>,
+    /// Read the bucket as it was at this time, from the versions of its objects. Only in a followed pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_of: Option<Timestamp>,
 }
 
 impl S3Bucket {
@@ -56,9 +64,20 @@ impl S3Bucket {
             .map_or("us-east-1", |(region, _)| region)
     }
 
+    /// The lowest feature level at which every controller and agent can read it.
+    #[must_use]
+    pub const fn level(&self) -> Level {
+        if self.lock_days.is_some() || self.as_of.is_some() {
+            Level::OBJECT_LOCK
+        } else {
+            Level::OFF_SITE_BACKUPS
+        }
+    }
+
     /// Refuses settings with which no request can succeed.
     pub fn validate(&self) -> Result<(), Invalid> {
         self.validate_location()?;
+        in_range("lock_days", self.lock_days.unwrap_or(1).into(), 1..=LOCK_DAYS_MAX)?;
         if !self.region.is_empty() && !is_word(&self.region) {
             return Err(Invalid::new("region", "is not the name of a region", "one like eu-central-1"));
         }

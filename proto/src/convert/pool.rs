@@ -97,7 +97,7 @@ mod s3 {
     use crate::convert::{Wire, missing, read};
     use crate::v1;
 
-    records!(S3Bucket { endpoint, bucket, prefix, region, virtual_hosted, ca, access_key, secret_key });
+    records!(S3Bucket { endpoint, bucket, prefix, region, virtual_hosted, ca, access_key, secret_key, lock_days, as_of as as_of_ms });
 }
 
 mod plan {
@@ -152,7 +152,8 @@ mod tests {
             "auth": {"user": "ada", "password": "geheim"}}}, "status": {"luns": [{"number": 1, "size_mib": 9, "volume": "db"}],
             "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001", "total_mib": 9, "free_mib": 0, "luns": [{"number": 1, "size_mib": 9}]}}}}"#,
         r#"{"kind": "Pool", "metadata": METADATA, "spec": {"s3": {"endpoint": "https://s3", "bucket": "vms", "prefix": "a/b", "region": "eu",
-            "virtual_hosted": true, "ca": "BEGIN CERTIFICATE", "access_key": "id", "secret_key": "secret"}, "backup_key": "********"}, "status": {}}"#,
+            "virtual_hosted": true, "ca": "BEGIN CERTIFICATE", "access_key": "id", "secret_key": "secret", "lock_days": 30,
+            "as_of": "2026-11-23T10:00:00.123Z"}, "follow": true, "backup_key": "********"}, "status": {}}"#,
         r#"{"kind": "Pool", "metadata": METADATA, "spec": {"san": {"wwid": "3600a", "wipe": true}}, "status": {
             "lock": {"host": "00000000-0000-0000-0000-000000000007", "ticket": "00000000-0000-0000-0000-000000000002"},
             "hosts": {"h1": {"uid": "00000000-0000-0000-0000-000000000001", "total_mib": 9, "free_mib": 8,

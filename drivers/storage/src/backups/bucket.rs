@@ -8,11 +8,12 @@
 //!  state/collected                     its time is that of the last collection
 //!  state/damage/...                    while anything is here, backups do not trust earlier manifests: `pieces`
 //! ```
-//! It needs only put, get, list and delete, and lists that show every completed write.
+//! It needs only put, get, list and delete, and lists that show every completed write. Object lock is optional: `retention`.
 
 mod collector;
 mod inventory;
 mod pieces;
+mod retention;
 mod uploads;
 
 use std::path::PathBuf;
@@ -28,6 +29,7 @@ use crate::MARKER;
 use crate::s3::{Client, S3Error, TRANSFERS};
 use collector::Lease;
 use inventory::Inventory;
+use retention::Retention;
 
 const MANIFESTS: &str = "manifests/";
 const STATE: &str = "state/";
@@ -47,11 +49,12 @@ pub(super) struct Bucket {
     client: Client,
     inventory: Mutex<Inventory>,
     lease: Mutex<Lease>,
+    retention: Mutex<Retention>,
 }
 
 impl Bucket {
     pub(super) fn new(client: Client) -> Self {
-        Self { client, inventory: Mutex::default(), lease: Mutex::default() }
+        Self { client, inventory: Mutex::default(), lease: Mutex::default(), retention: Mutex::default() }
     }
 
     /// When an object was written. None: there is none.
@@ -67,6 +70,10 @@ impl Bucket {
 
 impl Backend for Bucket {
     fn refuse_unmarked(&self) -> Result<(), BackupError> {
+        // The marker is not locked, so an intruder may have removed all its versions.
+        if self.client.as_of().is_some() {
+            return Ok(());
+        }
         self.modified(MARKER)?
             .map(drop)
             .ok_or_else(|| BackupError::Gone { path: self.client.url(MARKER).into() })
@@ -77,7 +84,7 @@ impl Backend for Bucket {
     }
 
     fn write_file(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
-        wait(self.client.put(path, bytes))
+        self.write_locked(path, bytes, self.lock_end()?)
     }
 
     fn remove_file(&self, path: &str) -> Result<(), BackupError> {
@@ -108,11 +115,14 @@ impl Manifests for Bucket {
     }
 
     fn read_manifest(&self, backup: BackupId) -> Result<Option<Vec<u8>>, BackupError> {
-        wait(self.client.get(&manifest_key(backup), MANIFEST_BYTES_MAX))
+        let key = manifest_key(backup);
+        let stored = wait(self.client.get(&key, MANIFEST_BYTES_MAX))?;
+        stored.map(|bytes| self.note_base(&key).map(|()| bytes)).transpose()
     }
 
     fn write_manifest(&self, backup: BackupId, bytes: &[u8]) -> Result<(), BackupError> {
-        wait(self.client.put(&manifest_key(backup), bytes.to_vec()))
+        let until = lock(&self.retention).until;
+        self.write_locked(&manifest_key(backup), bytes.to_vec(), until)
     }
 
     fn remove(&self, backup: BackupId) -> Result<(), BackupError> {

@@ -62,6 +62,12 @@ pub enum BackupError {
     /// The pool's key is not that of the backups in it, as the text says.
     #[error("{0}")]
     WrongKey(&'static str),
+    /// The server has ignored the request to lock an object.
+    #[error("the S3 server has not locked the backup: the bucket needs object lock")]
+    NotLocked,
+    /// The pool is followed.
+    #[error("the storage pool belongs to another cluster, and is read-only here")]
+    ReadOnly,
     /// The backup's lease was removed, so its pieces may have been collected.
     #[error("its lease was removed from the storage pool while it was running; try again")]
     LeaseLost,

@@ -69,6 +69,17 @@ impl S3 {
         let stored = client.get(MARKER, MARKER_BYTES_MAX).await.map_err(|e| e.to_string())?;
         let marker = stored.map(|bytes| serde_json::from_slice::<Marker>(&bytes)).transpose();
         let marker = marker.map_err(|e| format!("{bucket}/{MARKER} is not the marker of a pool: {e}"))?;
+        if order.follow {
+            if order.prepared_by.is_none() {
+                refuse_wrong_key(order).await?;
+            }
+            // An intruder may have removed all versions of the marker.
+            return if bucket.as_of.is_some() {
+                Ok(Some(FOLLOWED))
+            } else {
+                followed(&bucket.to_string(), marker.as_ref())
+            };
+        }
         if let Some(marker) = marker.filter(|marker| !marker.gives_way(orders, order)) {
             marker.refuse_foreign(orders, order, &bucket.to_string())?;
             // All hosts reach the same bucket, so it does not matter if a second one has written the marker too.

@@ -29,6 +29,23 @@ export function BucketFields({ s3 }: Pool["spec"]): ReactNode {
         <Input name="access_key" label="Access key ID" {...secret} />
         <Input name="secret_key" label="Secret access key" type="password" autoComplete="new-password" {...secret} />
       </Row>
+      <More title="Object lock">
+        <Input
+          name="lock_days"
+          label="Lock backups, days"
+          inputMode="numeric"
+          placeholder="No lock"
+          hint="Nobody can delete a new backup for at least that long. The bucket must have object lock."
+          defaultValue={s3?.lock_days ?? ""}
+        />
+        <Input
+          name="as_of"
+          label="Read the bucket as of"
+          placeholder="2027-01-31T18:00:00Z"
+          hint="To restore backups that were deleted or overwritten later. Only when you read another cluster's backups."
+          defaultValue={s3?.as_of ?? ""}
+        />
+      </More>
       <More title="Region and certificate">
         <Input name="region" label="Region" placeholder="From the endpoint, or us-east-1" defaultValue={s3?.region} />
         <TextArea

@@ -50,6 +50,8 @@ function bucketOf(values: Values): Pool["spec"]["s3"] {
     virtual_hosted: values.flag("virtual_hosted"),
     access_key: values.text("access_key"),
     secret_key: values.text("secret_key"),
+    lock_days: values.integer("lock_days"),
+    as_of: values.optional("as_of"),
   };
 }
 

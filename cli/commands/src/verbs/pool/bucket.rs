@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use dunlin_model::s3::S3Bucket;
-use dunlin_model::{Invalid, Secret, Shared};
+use dunlin_model::{Invalid, Secret, Shared, Timestamp};
 
 use crate::args::on_off;
 use crate::failure::Failure;
@@ -26,6 +26,12 @@ pub(super) struct BucketArgs {
     /// Address the S3 bucket as BUCKET.HOST instead of HOST/BUCKET
     #[arg(long, value_name = "on|off", value_parser = on_off, num_args = 0..=1, default_missing_value = "on")]
     virtual_hosted: Option<bool>,
+    /// Lock each new backup for at least so many days, in which nobody can delete it; 0 for no lock. The bucket must have object lock
+    #[arg(long, value_name = "DAYS")]
+    lock_days: Option<u32>,
+    /// Read a followed bucket as it was at this time, e.g. 2027-01-31T18:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    as_of: Option<Timestamp>,
 }
 
 impl BucketArgs {
@@ -65,8 +71,14 @@ impl BucketArgs {
             ca: content(&self.s3_ca_file)?.unwrap_or(before.ca),
             access_key: self.access_key.as_deref().map_or(before.access_key, |id| Secret::new(id.trim())),
             secret_key: content(&self.secret_key_file)?.map_or(before.secret_key, Secret::new),
+            lock_days: self.lock_days.or(before.lock_days).filter(|days| *days > 0),
+            as_of: self.as_of.or(before.as_of),
         })))
     }
+}
+
+fn time(text: &str) -> Result<Timestamp, serde_json::Error> {
+    serde_json::from_value(text.trim().to_uppercase().into())
 }
 
 pub(super) fn read_trimmed(file: &Path) -> Result<String, Failure> {

@@ -58,9 +58,13 @@ impl Lease {
     pub(super) fn presence(&self, objects: &[PieceObject]) -> Presence {
         match objects {
             [] => Presence::Missing,
-            _ if objects.iter().all(|object| self.doomed.contains(&id(object))) => Presence::Doomed,
+            _ if objects.iter().all(|object| self.is_doomed(object)) => Presence::Doomed,
             _ => Presence::Kept,
         }
+    }
+
+    pub(super) fn is_doomed(&self, object: &PieceObject) -> bool {
+        self.doomed.contains(&id(object))
     }
 
     /// Does a manifest that names this piece prove that it stays?
@@ -80,7 +84,7 @@ impl Collector for Bucket {
         let has_damage = state.iter().any(|object| object.key.starts_with(DAMAGE));
         *lock(&self.lease) = Lease { key: Some(key), doomed: self.doomed_in(&state)?, has_damage };
         *lock(&self.inventory) = Inventory::default();
-        Ok(())
+        self.begin_retention()
     }
 
     fn end_lease(&self, _: BackupId) {

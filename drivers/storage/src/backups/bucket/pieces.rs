@@ -29,6 +29,9 @@ impl Pieces for Bucket {
 
     fn renew(&self, digest: &Digest) -> Result<Presence, BackupError> {
         let is_trusted = lock(&self.lease).trusts(digest);
+        if is_trusted {
+            lock(&self.retention).inherit(digest);
+        }
         if is_trusted && lock(&self.inventory).listed(&self.client, digest)?.is_none() {
             return Ok(Presence::Kept);
         }
@@ -40,9 +43,10 @@ impl Pieces for Bucket {
     }
 
     fn secure(&self, digests: &mut dyn Iterator<Item = &Digest>) -> Result<(), BackupError> {
+        let digests: Vec<_> = digests.collect();
+        self.lock_pieces(&digests)?;
         if !wait(self.client.list(DAMAGE))?.is_empty() {
             *lock(&self.inventory) = Inventory::default();
-            let digests: Vec<_> = digests.collect();
             try_at_once(REQUESTS_AT_ONCE, &digests, |digest| match self.objects_of(digest)?.is_empty() {
                 true => Err(BackupError::SetAside { path: self.piece(digest) }),
                 false => Ok(()),

@@ -37,9 +37,10 @@ impl Batch for Uploads<'_> {
         }
         let key = PieceObject { digest: *digest, tag: random_tag() }.key();
         let (client, added_bytes) = (self.bucket.client.clone(), bytes.len() as u64);
+        let until = lock(&self.bucket.retention).until;
         let mut running = lock(&self.running);
         wait_until(&mut running, REQUESTS_AT_ONCE - 1)?;
-        running.spawn_on(async move { client.put(&key, bytes).await }, TRANSFERS.handle());
+        running.spawn_on(async move { client.put_locked(&key, bytes, until).await }, TRANSFERS.handle());
         Ok(added_bytes)
     }
 
