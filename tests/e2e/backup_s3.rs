@@ -1,5 +1,6 @@
 //! Tests of encrypted backups, in a real S3 server and in a directory.
 
+mod copies;
 mod long;
 mod ownership;
 

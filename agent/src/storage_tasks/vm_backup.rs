@@ -1,5 +1,5 @@
-//! Carries out tasks on backups: stores the disks of a snapshot in a pool, checks the backups in a pool, frees space there, and searches a pool for VMs that
-//! can be recovered. Guests run on meanwhile, and never wait for the pool.
+//! Carries out tasks on backups: stores the disks of a snapshot in a pool, copies and checks backups, frees space, and searches a pool for
+//! VMs that can be recovered. Guests run on meanwhile, and never wait for the pool.
 
 mod change_logs;
 mod earlier;
@@ -12,7 +12,7 @@ mod search;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_model::backup::{BackupOrder, BackupReport, CheckOrder, CheckedBackups, ReclaimOrder};
+use dunlin_model::backup::{BackupOrder, BackupReport, CheckOrder, CheckedBackups, CopyOrder, ReclaimOrder};
 use dunlin_model::desired::ActOrder;
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::{Act, TaskPhase};
@@ -92,6 +92,9 @@ async fn carry_out(
                 made => made.map(BackupReport::Made).map(Done::Report),
             }
         }
+        (Some(BackupOrder::Copy(copy_order)), _) => {
+            copy(host, order, copy_order, cancel).await.map(Done::Report)
+        }
         (Some(BackupOrder::Check(asked)), _) => {
             check(host, order, asked, cancel).await.map(BackupReport::Checked).map(Done::Report)
         }
@@ -103,6 +106,28 @@ async fn carry_out(
         }
         _ => Err(BackupError::Missing("its details are missing".to_owned())),
     }
+}
+
+async fn copy(
+    host: &Host,
+    order: &ActOrder,
+    copy: &CopyOrder,
+    cancel: &CancellationToken,
+) -> Result<BackupReport, BackupError> {
+    let stores = [store(host, &copy.from, cancel).await?, store(host, &copy.backup.spec.pool, cancel).await?];
+    let report_progress = |percent: u64| {
+        host.backups.tell(order.task, |report| {
+            report.progress_percent = u32::try_from(percent).unwrap_or(100);
+            report.message = format!("copying from storage pool {}", copy.from);
+        });
+    };
+    let ([from, to], own) = (stores.clone(), copy.clone());
+    let work = move |progress: &Progress| to.copy_backup(&from, &own, progress);
+    let copied = in_background(cancel, &report_progress, work).await;
+    for store in &stores {
+        host.pools.report_damage(store).await;
+    }
+    Ok(BackupReport::Made(making::figures(&copied?)))
 }
 
 /// Checks the backups in a pool. The leader gets a report on some at a time.

@@ -28,6 +28,9 @@ pub(super) fn order(state: &State, task: &Task) -> Option<(Option<SnapshotOrder>
             let order = (Some(SnapshotOrder::of(snapshot)), BackupOrder::Make(backup.clone().into()));
             (snapshot.status.phase == SnapshotPhase::Ready).then_some(order)
         }
+        Act::CopyBackup { backup } => {
+            Some((None, BackupOrder::Copy(state.copy_order(state.backup_named(backup)?)?)))
+        }
         Act::CheckBackups { .. } => {
             let (pool, after) = (task.spec.name.clone(), task.status.checked);
             Some((None, BackupOrder::Check(CheckOrder { pool, after })))

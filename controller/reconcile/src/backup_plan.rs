@@ -178,7 +178,8 @@ impl<'a> Schedule<'a> {
         {
             recent.push(backup);
             // One that was found in the pool is older than its object.
-            let is_made_here = backup.status.taken >= Some(backup.metadata.created);
+            let is_made_here =
+                backup.spec.copy_of.is_some() || backup.status.taken >= Some(backup.metadata.created);
             if is_made_here && self.has_made(backup) && backup.status.phase == BackupPhase::Ready {
                 break;
             }
@@ -186,8 +187,24 @@ impl<'a> Schedule<'a> {
         recent
     }
 
+    /// The backup of a VM to copy, if this schedule copies. It waits for one that is newer than its last.
+    fn original(&self, state: &State, vm: &Vm) -> Result<Option<Name>, Standing> {
+        let Some(from) = &self.plan.copy_from else { return Ok(None) };
+        let none = || Standing::Skipped(format!("storage pool {from} has no backup of it"));
+        let newest = state.newest_backup(vm.metadata.uid, from).ok_or_else(none)?;
+        let is_as_new = |own: &Backup| {
+            self.has_made(own)
+                && own.status.phase == BackupPhase::Ready
+                && own.status.taken >= newest.status.taken
+        };
+        match self.recent_backups(state, vm).into_iter().any(is_as_new) {
+            true => Err(Standing::Waits),
+            false => Ok(Some(newest.metadata.name.clone())),
+        }
+    }
+
     /// The backup of a VM that is due.
-    fn backup(&self, vm: &Vm, uid: Uuid) -> Backup {
+    fn backup(&self, vm: &Vm, uid: Uuid, copy_of: Option<Name>) -> Backup {
         let metadata = Metadata {
             name: named(vm, self.due, uid),
             uid: BackupId(Uuid::nil()),
@@ -201,6 +218,7 @@ impl<'a> Schedule<'a> {
             bandwidth_mib_s: self.plan.bandwidth_mib_s,
             schedule: self.name.clone(),
             utc_offset_min: self.utc_offset_min,
+            copy_of,
             ..BackupSpec::new(vm.metadata.name.clone(), self.pool.metadata.name.clone())
         };
         Backup { metadata, spec, status: BackupStatus::default() }
@@ -292,12 +310,18 @@ impl<'a> Look<'a> {
         if self.begun.contains_key(&vm.metadata.uid) {
             return Standing::Waits;
         }
+        let original = match schedule.original(self.state, vm) {
+            Ok(original) => original,
+            Err(standing) => return standing,
+        };
         if self.must_wait(vm.status.host_name.as_ref()) {
             return self.enqueue(vm.status.host_name.clone(), schedule, vm);
         }
         let (pool, uid) = (schedule.pool, self.uid(schedule, vm, tries));
-        let write =
-            Write::Object(ObjectWrite::Create { uid, object: Box::new(schedule.backup(vm, uid).into()) });
+        let write = Write::Object(ObjectWrite::Create {
+            uid,
+            object: Box::new(schedule.backup(vm, uid, original).into()),
+        });
         let key = format!("backup-{uid}");
         let command = Command::Write { key: key.clone(), write };
         // This avoids proposing every few seconds what would be refused.
@@ -316,8 +340,8 @@ impl<'a> Look<'a> {
             let pools = self.state.host_named(&host).map(|host| &host.status.capabilities.pools);
             let seen = |pool: &Name| pools?.get(pool);
             // Each failure would use up one of the tries of this turn.
-            let mut read =
-                vm.spec.disks.iter().filter(|disk| !disk.read_only).filter_map(|disk| disk.pool.as_ref());
+            let is_read = |disk: &&Disk| !disk.read_only && schedule.plan.copy_from.is_none();
+            let mut read = vm.spec.disks.iter().filter(is_read).filter_map(|disk| disk.pool.as_ref());
             if let Some(lost) = read.find(|pool| seen(pool).is_some_and(|seen| !seen.problem.is_empty())) {
                 return Standing::Skipped(format!(
                     "host {host} cannot use storage pool {lost}, which has its disks"

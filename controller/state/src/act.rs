@@ -57,6 +57,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::Maintain(_)
         | Act::DropSnapshot { .. }
         | Act::Backup { .. }
+        | Act::CopyBackup { .. }
         | Act::MoveDisk { .. }
         | Act::DrainPool { .. }
         | Act::Power { .. }

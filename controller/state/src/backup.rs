@@ -13,6 +13,7 @@
 
 mod attempt;
 pub(crate) mod check;
+mod copy;
 mod of_vm;
 pub(crate) mod plan;
 
@@ -65,11 +66,17 @@ impl Plain for Backup {
         self.spec.validate()?;
         let pool = state.find::<Pool>(&self.spec.pool)?;
         pool.spec.refuse_without(PoolVerb::Backups, "spec.pool", &self.spec.pool)?;
-        state.find::<Vm>(&self.spec.vm_name).map(drop)
+        match &self.spec.copy_of {
+            Some(original) => state.find::<Self>(original).map(drop),
+            None => state.find::<Vm>(&self.spec.vm_name).map(drop),
+        }
     }
 
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
-        begin(draft, self)
+        match &self.spec.copy_of {
+            Some(original) => copy::begin(draft, self, original),
+            None => begin(draft, self),
+        }
     }
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
@@ -86,6 +93,30 @@ impl Plain for Backup {
     fn gone(&self, draft: &mut Draft<'_>) {
         pool::discard(draft, self.metadata.uid.0, &[self.spec.pool.clone()].into());
     }
+}
+
+fn is_followed(state: &State, pool: &Name) -> bool {
+    state.pool_named(pool).is_some_and(|pool| pool.spec.follow)
+}
+
+/// Refuses to remove a backup that is being made, copied or restored.
+pub(crate) fn refuse_needed(state: &State, backup: &Backup) -> Result<(), Rejected> {
+    let name = &backup.metadata.name;
+    let task = state.task(TaskId(backup.metadata.uid.0)).map(|task| &task.metadata.name);
+    if let (BackupPhase::Creating, Some(task)) = (backup.status.phase, task) {
+        let message = format!("backup {name} is being made; to end that, run `dunlin task cancel {task}`");
+        return Err(Rejected::new(ErrorCode::InUse, message));
+    }
+    if let Some(copy) = state.unfinished_copy_of(name) {
+        let message = format!("backup {name} is being copied to pool {}", copy.spec.pool);
+        return Err(Rejected::new(ErrorCode::InUse, message));
+    }
+    let Some(vm) = disks::backup_disk::awaiting(state, name) else { return Ok(()) };
+    let message = match backup.status.project.as_ref().is_none_or(|project| *project == vm.spec.project) {
+        true => format!("backup {name} is needed by VM {} until that runs", vm.metadata.name),
+        false => format!("backup {name} is needed by a VM of another project until that runs"),
+    };
+    Err(Rejected::new(ErrorCode::InUse, message))
 }
 
 /// Creates the task of a new backup, and begins its snapshot unless it has to wait for another backup.

@@ -70,6 +70,7 @@ impl Plain for Pool {
             cluster_backup::refuse_shared_key(&cluster.spec.backups, self, "spec.backup_key")?;
         }
         san::refuse_shared_lun(state, self)?;
+        backups::refuse_wrong_source(state, self)?;
         if let Some(plan) = &self.spec.backups {
             LabelSelector::parse(&plan.vms)
                 .map_err(|e| Invalid { field: "spec.backups.vms".to_owned(), ..e })?;
@@ -127,6 +128,25 @@ impl Plain for Pool {
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
         note_schedules(draft, self.metadata.uid)
     }
+}
+
+/// Refuses to remove a pool that the cluster itself needs.
+pub(crate) fn refuse_needed(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
+    local::refuse_deleted(pool)?;
+    let name = &pool.metadata.name;
+    if let Some(schedule) = backups::copying_schedule(state, name) {
+        return Err(Rejected::new(
+            ErrorCode::InUse,
+            format!("cannot {verb} pool {name}: {schedule} copies from it"),
+        ));
+    }
+    if state.cluster().is_none_or(|cluster| cluster.spec.backups.pool.as_ref() != Some(name)) {
+        return Ok(());
+    }
+    let message = format!(
+        "cannot {verb} pool {name}: the cluster backs itself up there; choose another pool with `dunlin cluster set --backup-pool`"
+    );
+    Err(Rejected::new(ErrorCode::InUse, message))
 }
 
 /// Notes when the new schedules of a pool were added, and forgets those that it has no longer.

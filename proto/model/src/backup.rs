@@ -48,6 +48,9 @@ pub struct BackupSpec {
     /// How far the time zone of the schedule was ahead of UTC, minutes. It decides to which day the backup belongs.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub utc_offset_min: i64,
+    /// Copy this backup from its storage pool, instead of reading the VM. `vm_name` is then taken from there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_of: Option<Name>,
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
@@ -66,13 +69,16 @@ impl BackupSpec {
             bandwidth_mib_s: 0,
             schedule: None,
             utc_offset_min: 0,
+            copy_of: None,
         }
     }
 
     /// The lowest feature level at which every controller and agent can read it.
     #[must_use]
     pub const fn level(&self) -> Level {
-        if self.schedule.is_none() && self.utc_offset_min == 0 {
+        if self.copy_of.is_some() {
+            Level::BACKUP_COPIES
+        } else if self.schedule.is_none() && self.utc_offset_min == 0 {
             Level::BACKUPS
         } else {
             Level::BACKUP_SCHEDULES
@@ -217,6 +223,31 @@ pub enum BackupOrder {
     Recover(RecoverOrder),
     /// Free the space in a storage pool that no backup needs.
     Reclaim(ReclaimOrder),
+    /// Copy a backup to another storage pool.
+    Copy(CopyOrder),
+}
+
+/// Which backup a host is to copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyOrder {
+    /// The copy.
+    pub backup: Shared<Backup>,
+    /// The storage pool of the original.
+    pub from: Name,
+    /// The original.
+    pub original: BackupId,
+    /// Another backup of the VM that both pools have. What it shares with the original is not read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<EarlierCopy>,
+}
+
+/// A backup, and its complete copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierCopy {
+    /// The backup.
+    pub original: BackupId,
+    /// Its copy.
+    pub copy: BackupId,
 }
 
 /// In which storage pool a host is to free space.

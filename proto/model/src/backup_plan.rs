@@ -45,6 +45,9 @@ pub struct BackupPlan {
     /// Maximum speed at which each backup reads disks, MiB/s; 0 for no limit.
     #[serde(default, skip_serializing_if = "bandwidth::is_unlimited")]
     pub bandwidth_mib_s: u64,
+    /// Copy the newest backup of each VM from this storage pool, instead of reading the VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_from: Option<Name>,
 }
 
 /// Which backups of a VM are kept: those that any of the rules keeps. Backups made on request are not counted, and stay.
@@ -109,6 +112,7 @@ impl Default for BackupPlan {
             time_zone: String::new(),
             keep: KeepRules::default(),
             bandwidth_mib_s: 0,
+            copy_from: None,
         }
     }
 }
@@ -133,6 +137,9 @@ impl BackupPlan {
     /// The lowest feature level at which every controller can read it.
     #[must_use]
     pub fn level(&self) -> Level {
+        if self.copy_from.is_some() {
+            return Level::BACKUP_COPIES;
+        }
         let is_plain = self.days.is_empty() && self.time_zone.is_empty() && self.keep.yearly == 0;
         if is_plain { Level::BACKUPS } else { Level::BACKUP_SCHEDULES }
     }

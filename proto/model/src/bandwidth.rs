@@ -38,15 +38,7 @@ mod tests {
             MigrationLimits { bandwidth_mib_s, ..MigrationLimits::default() }.validate()
         });
         check("spec.bandwidth_mib_s", &|bandwidth_mib_s| {
-            let spec = BackupSpec {
-                vm_name: "web".parse()?,
-                pool: "nas".parse()?,
-                description: String::new(),
-                expires: false,
-                bandwidth_mib_s,
-                schedule: None,
-                utc_offset_min: 0,
-            };
+            let spec = BackupSpec { bandwidth_mib_s, ..BackupSpec::new("web".parse()?, "nas".parse()?) };
             spec.validate()
         });
         check("spec.backups.bandwidth_mib_s", &|bandwidth_mib_s| {

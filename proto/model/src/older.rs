@@ -47,7 +47,10 @@ impl Object {
                 snapshot.spec.copy_before_write &= level >= Level::COPY_BEFORE_WRITE;
                 snapshot.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level));
             }
-            Self::Backup(backup) => backup.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level)),
+            Self::Backup(backup) => {
+                backup.spec.copy_of.take_if(|_| level < Level::BACKUP_COPIES);
+                backup.status.vm_spec.iter_mut().for_each(|spec| lower(spec, level));
+            }
             Self::Template(template) => {
                 template
                     .spec

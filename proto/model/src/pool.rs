@@ -370,6 +370,15 @@ impl PoolSpec {
     /// The lowest feature level at which every controller can read it.
     #[must_use]
     pub fn level(&self) -> Level {
+        if self.plans().any(|(_, plan)| plan.copy_from.is_some()) {
+            return Level::BACKUP_COPIES;
+        }
+        if self.follow {
+            return Level::POOL_OWNERSHIP;
+        }
+        if self.ceph.as_ref().is_some_and(|ceph| ceph.data_pool.is_some()) {
+            return Level::DATA_POOLS;
+        }
         if self.kind().is_block_storage() {
             return Level::BLOCK_POOLS;
         }
@@ -390,6 +399,16 @@ impl PoolSpec {
 
     /// Leaves out what a client at that level does not know.
     pub(crate) fn lower(&mut self, level: Level) {
+        if level < Level::BACKUP_COPIES {
+            self.backups.iter_mut().chain(self.schedules.values_mut()).for_each(|plan| plan.copy_from = None);
+        }
+        self.follow &= level >= Level::POOL_OWNERSHIP;
+        if let Some(ceph) = self.ceph.as_mut().filter(|_| level < Level::DATA_POOLS) {
+            ceph.data_pool = None;
+        }
+        if let Some(bucket) = self.s3.as_deref_mut().filter(|bucket| bucket.level() > level) {
+            (bucket.lock_days, bucket.as_of) = (None, None);
+        }
         if level < Level::BLOCK_POOLS {
             (self.ceph, self.san) = (None, None);
         }

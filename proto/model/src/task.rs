@@ -80,6 +80,11 @@ pub enum Act {
         /// Name of the backup.
         backup: Name,
     },
+    /// Fill this backup in the storage pool from the one that it is a copy of. Started by creating the backup.
+    CopyBackup {
+        /// Name of the copy.
+        backup: Name,
+    },
     /// Look through the backups in a storage pool, and add those that the cluster does not know.
     CheckBackups {
         /// Read and check all their data.
@@ -168,6 +173,7 @@ impl Act {
             Self::DropSnapshot { .. } => "drop-snapshot",
             Self::DiscardDisk { .. } => "discard-disk",
             Self::Backup { .. } => "backup",
+            Self::CopyBackup { .. } => "copy-backup",
             Self::CheckBackups { .. } => "check-backups",
             Self::Reclaim => "reclaim",
             Self::MoveDisk { .. } => "move-disk",
@@ -258,7 +264,14 @@ impl Act {
     /// Is the act about backups, or about other contents of a storage pool? Then it does not keep other tasks from running.
     #[must_use]
     pub const fn is_of_backups(&self) -> bool {
-        matches!(self, Self::Backup { .. } | Self::CheckBackups { .. } | Self::Reclaim | Self::Recover { .. })
+        matches!(
+            self,
+            Self::Backup { .. }
+                | Self::CopyBackup { .. }
+                | Self::CheckBackups { .. }
+                | Self::Reclaim
+                | Self::Recover { .. }
+        )
     }
 
     /// Does it move disks from one storage to another?

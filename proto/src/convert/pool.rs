@@ -108,7 +108,7 @@ mod plan {
     use crate::convert::{Wire, missing, read};
     use crate::v1;
 
-    records!(BackupPlan { vms, every_h, at or TimeOfDay::default(), days, time_zone, keep, bandwidth_mib_s });
+    records!(BackupPlan { vms, every_h, at or TimeOfDay::default(), days, time_zone, keep, bandwidth_mib_s, copy_from });
 
     records!([default] KeepRules { latest, daily, weekly, monthly, yearly });
 

@@ -19,6 +19,7 @@ oneofs!(Act in act {
     DropSnapshot "drop_snapshot" { snapshot } as OfSnapshot,
     DiscardDisk "discard_disk" { disk } as DiscardDisk,
     Backup "backup" { backup } as OfBackup,
+    CopyBackup "copy_backup" { backup } as OfBackup,
     CheckBackups "check_backups" { verify } as CheckBackups,
     Reclaim "reclaim",
     MoveDisk "move_disk" { disk, pool, host, bandwidth_mib_s } as MoveDisk,

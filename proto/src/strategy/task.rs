@@ -25,6 +25,7 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
         name().prop_map(|snapshot| Act::Revert { snapshot }),
         name().prop_map(|disk| Act::DiscardDisk { disk }),
         name().prop_map(|backup| Act::Backup { backup }),
+        name().prop_map(|backup| Act::CopyBackup { backup }),
         any::<bool>().prop_map(|verify| Act::CheckBackups { verify }),
         (name(), of(name()), of(name()), any::<u64>()).prop_map(|(disk, pool, host, bandwidth_mib_s)| {
             Act::MoveDisk { disk, pool, host, bandwidth_mib_s }

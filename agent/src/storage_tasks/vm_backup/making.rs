@@ -260,7 +260,7 @@ fn lost(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{why} ({error})"))
 }
 
-fn figures(backup: &Backup) -> BackupFigures {
+pub(super) fn figures(backup: &Backup) -> BackupFigures {
     let status = backup.status.clone();
     let BackupStatus { disks, data_bytes, stored_bytes, read_bytes, read_whole, .. } = status;
     BackupFigures { disks, data_bytes, stored_bytes, read_bytes, read_whole }

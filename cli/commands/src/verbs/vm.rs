@@ -124,6 +124,8 @@ pub enum VmVerb {
     BackupFiles(BackupFilesArgs),
     /// Download a file from a backup, or a folder as a tar archive
     RestoreFile(RestoreFileArgs),
+    /// Copy backups to another storage pool, without reading their VMs
+    CopyBackup(backup::CopyArgs),
     /// Delete backups; `pool reclaim` frees their space immediately
     DeleteBackup {
         /// Names of the backups, as `vm backups` lists them
@@ -260,6 +262,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Backups(args) => backup::list(session, args).await,
         VmVerb::BackupFiles(args) => backup_files::list(session, args).await,
         VmVerb::RestoreFile(args) => backup_files::restore(session, args).await,
+        VmVerb::CopyBackup(args) => backup::copy(session, args).await,
         VmVerb::DeleteBackup { names } => delete_backups(session, &names).await,
         VmVerb::Destroy(vms) => {
             let vms = vms.find(session, "force off", can_be_cut_off).await?;

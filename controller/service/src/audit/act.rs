@@ -69,7 +69,10 @@ pub(super) fn describe(state: &State, write: &Write) -> Description {
         Write::Rights(RightsWrite::SetPassword { .. }) => act("set-password"),
         Write::Rights(RightsWrite::Login(write)) => login(write),
         Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
-            Object::Backup(backup) => with("backup", format!("vm {}", backup.spec.vm_name)),
+            Object::Backup(backup) => match &backup.spec.copy_of {
+                Some(original) => with("copy-backup", format!("from {original}")),
+                None => with("backup", format!("vm {}", backup.spec.vm_name)),
+            },
             _ => act("create"),
         },
         Write::CreateImage { .. } | Write::Rights(RightsWrite::Create { .. } | RightsWrite::Vouch { .. }) => {
@@ -113,7 +116,10 @@ pub(super) fn vm_of(state: &State, write: &Write) -> Option<VmId> {
             Some(state.snapshot(*uid)?.spec.vm)
         }
         Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
-            Object::Backup(backup) => Some(state.vm_named(&backup.spec.vm_name)?.metadata.uid),
+            Object::Backup(backup) => match &backup.spec.copy_of {
+                Some(original) => state.backup_named(original)?.status.vm,
+                None => Some(state.vm_named(&backup.spec.vm_name)?.metadata.uid),
+            },
             _ => None,
         },
         Write::Object(ObjectWrite::Update { uid, .. } | ObjectWrite::Delete { uid, .. }) => {

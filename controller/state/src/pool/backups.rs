@@ -50,3 +50,26 @@ pub(super) fn refuse_shared_bucket(state: &State, pool: &Pool) -> Result<(), Rej
         if pool.spec.follow { "the same after `dunlin pool forget`" } else { "another bucket or prefix" };
     Err(Invalid::new("spec.s3.prefix", problem, allowed).into())
 }
+
+/// Refuses a schedule that copies from a pool which can have no backups of this cluster's VMs.
+pub(super) fn refuse_wrong_source(state: &State, pool: &Pool) -> Result<(), Rejected> {
+    for from in pool.spec.plans().filter_map(|(_, plan)| plan.copy_from.as_ref()) {
+        if *from == pool.metadata.name {
+            return Err(Invalid::new(
+                "copy_from",
+                "a schedule cannot copy from its own pool",
+                "another pool",
+            )
+            .into());
+        }
+        state.find::<Pool>(from)?.spec.refuse_without(PoolVerb::Backups, "copy_from", from)?;
+    }
+    Ok(())
+}
+
+/// Names a schedule that copies from this pool.
+pub(super) fn copying_schedule(state: &State, from: &Name) -> Option<String> {
+    let mut plans = state.pools().flat_map(|pool| pool.spec.plans().map(move |plan| (pool, plan)));
+    let (pool, (name, _)) = plans.find(|(_, (_, plan))| plan.copy_from.as_ref() == Some(from))?;
+    Some(format!("schedule {name} of pool {}", pool.metadata.name))
+}

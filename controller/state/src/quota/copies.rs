@@ -34,7 +34,7 @@ fn needed<'a>(state: &'a State, write: &'a Write) -> Option<(&'a Name, Used)> {
         }
         // A full quota must not end the protection that an admin has scheduled.
         Write::Object(ObjectWrite::Create { object, .. }) => match &**object {
-            Object::Backup(backup) if !backup.spec.expires => Some((
+            Object::Backup(backup) if !backup.spec.expires && backup.spec.copy_of.is_none() => Some((
                 &state.vm_named(&backup.spec.vm_name)?.spec.project,
                 in_pool(Some(&backup.spec.pool), 1),
             )),

@@ -483,7 +483,11 @@ impl State {
             ObjectWrite::Create { object, .. } => {
                 let mut asked = Asked::new(Verb::Create, object.kind(), owner_scope(object), object.name());
                 if let Object::Backup(backup) = &**object {
-                    asked.behind = self.object_named(Kind::Vm, &backup.spec.vm_name).map(|vm| &**vm);
+                    // A copy may be of any project's backup, so it takes rights in the whole cluster.
+                    let vm = self
+                        .object_named(Kind::Vm, &backup.spec.vm_name)
+                        .filter(|_| backup.spec.copy_of.is_none());
+                    asked.behind = vm.map(|vm| &**vm);
                     asked.main.scope = asked.behind.map_or(Scope::Fleet, |vm| self.scope_of(vm));
                     let evades_quota = backup.spec.expires && self.isolation(|on| on.full_quotas);
                     asked.reaches = evades_quota.then(|| "to add a backup to a schedule".to_owned());

@@ -33,15 +33,7 @@ pub(super) fn create(vm: &str) -> Write {
 }
 
 fn create_as(called: &str, uid: BackupId, vm: &str) -> Write {
-    let spec = BackupSpec {
-        vm_name: name(vm),
-        pool: name("nas"),
-        description: String::new(),
-        expires: false,
-        bandwidth_mib_s: 0,
-        schedule: None,
-        utc_offset_min: 0,
-    };
+    let spec = BackupSpec::new(name(vm), name("nas"));
     let backup: Backup = written(called, BackupId(Uuid::nil()), Revision(0), spec);
     Write::Object(ObjectWrite::Create { uid: uid.0, object: Box::new(backup.into()) })
 }

@@ -209,15 +209,7 @@ fn luns_are_no_place_for_files() {
         );
     }
     fleet.create(1, VmSpec::new(64));
-    let spec = BackupSpec {
-        vm_name: name("vm1"),
-        pool: name("san"),
-        description: String::new(),
-        expires: false,
-        bandwidth_mib_s: 0,
-        schedule: None,
-        utc_offset_min: 0,
-    };
+    let spec = BackupSpec::new(name("vm1"), name("san"));
     let backup: Backup = written("b", BackupId(Uuid::nil()), Revision(0), spec);
     let refused = fleet.write_refused(create(Uuid::from_u128(9), Box::new(backup.into())));
     assert!(refused.message.starts_with("spec.pool: pool san has LUNs"), "{refused}");

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use dunlin_model::backup::BackupOrder;
+use dunlin_model::backup::{BackupOrder, CopyOrder};
 use dunlin_model::desired::{ActOrder, SnapshotOrder};
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::{Act, TaskPhase};
@@ -97,7 +97,9 @@ impl Jobs {
             Some(BackupOrder::Check(asked)) => self.searches.of(asked.pool.clone(), SEARCHES_MAX),
             Some(BackupOrder::Reclaim(asked)) => self.searches.of(asked.pool.clone(), SEARCHES_MAX),
             Some(BackupOrder::Recover(asked)) => self.searches.of(asked.pool.clone(), SEARCHES_MAX),
-            Some(BackupOrder::Make(backup)) => self.backups.of(Some(backup.spec.pool.clone()), BACKUPS_MAX),
+            Some(BackupOrder::Make(backup) | BackupOrder::Copy(CopyOrder { backup, .. })) => {
+                self.backups.of(Some(backup.spec.pool.clone()), BACKUPS_MAX)
+            }
             None => self.backups.of(None, BACKUPS_MAX),
         }
     }
@@ -140,7 +142,7 @@ impl Jobs {
 
 fn checked(order: &ActOrder) -> Option<Uuid> {
     match order.backup.as_ref()? {
-        BackupOrder::Make(_) | BackupOrder::Reclaim(_) => None,
+        BackupOrder::Make(_) | BackupOrder::Copy(_) | BackupOrder::Reclaim(_) => None,
         BackupOrder::Check(asked) => asked.after.map(|backup| backup.0),
         BackupOrder::Recover(asked) => asked.after,
     }

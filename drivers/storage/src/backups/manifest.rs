@@ -90,6 +90,14 @@ impl Manifest {
         self.stored().flat_map(StoredDisk::digests)
     }
 
+    /// In the order of [`Self::digests`].
+    pub(super) fn digests_mut(&mut self) -> impl Iterator<Item = &mut Digest> {
+        self.disks.iter_mut().chain(&mut self.firmware).flat_map(|disk| {
+            let changed = disk.partial.values_mut().map(|partial| &mut partial.digest);
+            disk.pieces.iter_mut().map(|(_, digest)| digest).chain(changed)
+        })
+    }
+
     pub(super) fn encode(&self) -> serde_json::Result<Vec<u8>> {
         let head = |disk: &StoredDisk| DiskHead {
             name: disk.name.clone(),

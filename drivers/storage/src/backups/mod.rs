@@ -13,6 +13,7 @@ mod bucket;
 mod check;
 mod cipher;
 mod collection;
+mod copy;
 mod damage;
 #[cfg(test)]
 mod damage_tests;

@@ -21,6 +21,7 @@ const PHRASES: Record<string, string> = {
   "confirm-off": "confirm that @ is off",
   console: "open the console of @",
   copy: "copy @ #",
+  "copy-backup": "copy @ #",
   cordon: "cordon @",
   create: "create @",
   "create-image": "create # from @",

@@ -7,6 +7,7 @@ const TITLES: Record<string, string> = {
   "adopt pool": "Takeover",
   "check backups": "Backup verification",
   "confirm off": "Power-off confirmation",
+  "copy backup": "Backup copy",
   "copy volume": "Copy",
   "create image": "Image creation",
   "create template": "Template creation",

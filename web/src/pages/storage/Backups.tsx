@@ -1,11 +1,11 @@
-import { Archive, ArchiveRestore, FolderOpen } from "lucide-react";
+import { Archive, ArchiveRestore, Copy, FolderOpen } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { currentProject, useCan } from "../../api/account";
 import { api, result } from "../../api/client";
-import { named } from "../../api/objects";
+import { create, named } from "../../api/objects";
 import type { Schema, Vm } from "../../api/types";
-import { bytes } from "../../format";
+import { bytes, datedName } from "../../format";
 import { useStore } from "../../store";
 import { Button } from "../../ui/Button";
 import { deletion } from "../../ui/confirm";
@@ -66,6 +66,22 @@ function Restore({
   );
 }
 
+function CopyBackup({ backup: { metadata, spec } }: { backup: Backup }): ReactNode {
+  const copy = async (values: Values): Promise<string> => {
+    await create("Backup", {
+      metadata: { name: values.text("name") },
+      spec: { vm_name: spec.vm_name, description: spec.description, pool: values.text("pool"), copy_of: metadata.name },
+    });
+    return `Copying ${metadata.name}`;
+  };
+  return (
+    <FormDialog title={`Copy ${metadata.name}`} submit="Copy" onSubmit={copy}>
+      <Input name="name" label="Name of the copy" defaultValue={datedName(`${spec.vm_name}-copy`)} required />
+      <PoolSelect verb="backups" />
+    </FormDialog>
+  );
+}
+
 function noteOf({ spec, status }: Backup): string {
   const lost =
     status.lost_project && `Of the lost project ${status.lost_project}: only admins see it until its VM is back`;
@@ -97,6 +113,12 @@ export function Backups({ vm }: { vm?: Vm }): ReactNode {
       icon: FolderOpen,
       obstacle: phase === "Ready" || phase === "Damaged" ? undefined : "is not ready",
       run: () => navigate(`/backups/${backup.metadata.name}`),
+    },
+    can("create", "Backup") && {
+      label: "Copy",
+      icon: Copy,
+      obstacle: phase === "Ready" ? undefined : "is not ready",
+      run: () => openDialog(<CopyBackup backup={backup} />),
     },
     can("delete", "Backup", own) &&
       deletion(

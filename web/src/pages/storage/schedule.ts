@@ -42,6 +42,7 @@ export const timetableOf = (values: Values): Schema["Timetable"] => ({
 export const planOf = (values: Values): Plan => ({
   ...timetableOf(values),
   vms: values.optional("vms"),
+  copy_from: values.optional("copy_from"),
   bandwidth_mib_s: values.integer("bandwidth_mib_s"),
   keep: Object.fromEntries(PERIODS.map((period) => [period, values.integer(period)])),
 });

@@ -75,6 +75,13 @@ const PlanFields = ({ plan }: { plan: Plan }): ReactNode => (
     <SelectorField initial={plan.vms} />
     <TimetableFields {...plan} />
     <BandwidthField initial={plan.bandwidth_mib_s} />
+    <Input
+      name="copy_from"
+      label="Copy from pool"
+      placeholder="Read the VMs"
+      hint="Copies the newest backup of each VM from there."
+      defaultValue={plan.copy_from ?? ""}
+    />
     <h3>Retention</h3>
     <p className="muted">Older backups from this schedule are deleted. Leave all fields empty to keep everything.</p>
     <Row>

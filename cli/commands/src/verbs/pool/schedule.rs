@@ -38,6 +38,9 @@ pub(super) struct ScheduleArgs {
     /// Back up only VMs with these labels, e.g. tier=prod [default: all VMs]
     #[arg(long, value_name = "SELECTOR")]
     backup_vms: Option<String>,
+    /// Copy each VM's newest backup from this pool, instead of reading the VM; an empty name reads the VMs again
+    #[arg(long, value_name = "POOL", value_parser = source)]
+    backup_from: Option<Source>,
     /// Scheduled backups to keep per VM, e.g. latest=3,daily=7,weekly=4,monthly=6,yearly=2 [default: all]
     #[arg(long, value_name = "RULES", value_parser = keep_rules)]
     keep: Option<KeepRules>,
@@ -58,6 +61,13 @@ pub(super) struct ScheduleArgs {
     verify_time_zone: Option<String>,
 }
 
+/// The pool from which a schedule copies. None: it reads the VMs.
+type Source = Option<Name>;
+
+fn source(text: &str) -> Result<Source, Invalid> {
+    Some(text).filter(|text| !text.is_empty()).map(str::parse).transpose()
+}
+
 impl ScheduleArgs {
     /// Applies the flags to the settings of the pool.
     pub(super) fn change(&self, spec: &mut PoolSpec) {
@@ -75,6 +85,7 @@ impl ScheduleArgs {
             || self.backup_days.is_some()
             || self.backup_time_zone.is_some()
             || self.backup_vms.is_some()
+            || self.backup_from.is_some()
             || self.keep.is_some();
         let plan =
             plan.or_else(|| begins.then(BackupPlan::default)).filter(|_| self.backup_every != Some(0))?;
@@ -86,6 +97,7 @@ impl ScheduleArgs {
             time_zone: self.backup_time_zone.clone().unwrap_or(plan.time_zone),
             keep: self.keep.unwrap_or(plan.keep),
             bandwidth_mib_s: self.backup_bandwidth_mib_s.unwrap_or(plan.bandwidth_mib_s),
+            copy_from: self.backup_from.clone().unwrap_or(plan.copy_from),
         })
     }
 
@@ -186,6 +198,8 @@ struct Row {
     timetable: Timetable,
     next: Option<Timestamp>,
     vms: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copy_from: Option<Name>,
     keep: String,
     problem: String,
 }
@@ -199,7 +213,7 @@ impl Row {
             schedule,
             self.timetable.to_string(),
             next,
-            self.vms,
+            self.copy_from.iter().fold(self.vms, |vms, from| format!("{vms}, copied from {from}")),
             self.keep,
             self.problem,
         ]
@@ -219,8 +233,9 @@ fn rows(pool: &Pool) -> Vec<Row> {
             (Some((vm, why)), count) => format!("skipped {count} VMs; {vm}: {why}"),
         };
         let (vms, keep) = (or_all(plan.vms.clone()), or_all(rules.join(",")));
-        let (pool, timetable) = (pool.metadata.name.clone(), plan.timetable());
-        Row { pool, schedule: Some(name), timetable, next: status.next, vms, keep, problem }
+        let (pool, timetable, copy_from) =
+            (pool.metadata.name.clone(), plan.timetable(), plan.copy_from.clone());
+        Row { pool, schedule: Some(name), timetable, next: status.next, vms, copy_from, keep, problem }
     });
     let of_verification = pool.spec.verify.clone().map(|timetable| Row {
         pool: pool.metadata.name.clone(),
@@ -228,6 +243,7 @@ fn rows(pool: &Pool) -> Vec<Row> {
         timetable,
         next: pool.status.next_verification,
         vms: "-".to_owned(),
+        copy_from: None,
         keep: "-".to_owned(),
         problem: String::new(),
     });

@@ -40,6 +40,20 @@ pub struct BackupArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct CopyArgs {
+    /// Names of the backups, as `vm backups` lists them
+    #[arg(required = true)]
+    names: Vec<String>,
+    /// Storage pool to copy them to; only new data is written
+    #[arg(long = "to", value_name = "POOL")]
+    pool: Name,
+    #[command(flatten)]
+    speed: SpeedArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+#[derive(Debug, Args)]
 pub struct BackupsArgs {
     /// Only backups of this VM
     vm: Option<String>,
@@ -93,6 +107,28 @@ pub(super) async fn backup(session: &Session, args: BackupArgs) -> Result<(), Fa
         let _ = Box::pin(snapshot_removed(session, backup.name(), act.wait)).await;
         let backup = session.fleet.get(Kind::Backup, backup.name().as_str()).await?;
         output::done(session.format, "made", &backup)
+    })
+    .await
+}
+
+pub(super) async fn copy(session: &Session, args: CopyArgs) -> Result<(), Failure> {
+    each(session, &args.names, async |name| {
+        let Object::Backup(original) = session.fleet.get(Kind::Backup, name).await? else { return Ok(()) };
+        let spec = BackupSpec {
+            copy_of: Some(original.metadata.name.clone()),
+            description: original.spec.description.clone(),
+            bandwidth_mib_s: args.speed.bandwidth_mib_s,
+            ..BackupSpec::new(original.spec.vm_name.clone(), args.pool.clone())
+        };
+        let name = derived_name(spec.vm_name.as_str(), uuid::Uuid::new_v4())?;
+        let copy: Backup = new_object(name, BackupId, spec, BackupStatus::default());
+        let copy = create(session, copy).await?;
+        if !args.wait.wait {
+            return output::done(session.format, "is being made", &copy);
+        }
+        let task = session.fleet.get(Kind::Task, &copy.uid().to_string()).await?;
+        wait::until(&session.fleet, args.wait, task, wait::task_done).await?;
+        output::done(session.format, "made", &session.fleet.get(Kind::Backup, copy.name().as_str()).await?)
     })
     .await
 }

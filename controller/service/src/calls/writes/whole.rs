@@ -28,7 +28,9 @@ pub(super) fn anew(object: Object, state: &State) -> Result<Write, Fault> {
         Object::Image(image) => Ok(create_image(image, state)?),
         Object::Snapshot(snapshot) => create_snapshot(snapshot, state),
         // Without its VM a backup is in no project, and would be refused for the lack of rights in the whole cluster.
-        Object::Backup(backup) if state.vm_named(&backup.spec.vm_name).is_none() => {
+        Object::Backup(backup)
+            if backup.spec.copy_of.is_none() && state.vm_named(&backup.spec.vm_name).is_none() =>
+        {
             Err(fault::rejected(state.unknown(Kind::Vm, backup.spec.vm_name.as_str())))
         }
         Object::User(user) => Ok(made(user, RightsSpec::User)),

@@ -180,6 +180,14 @@ impl Site {
                     figures: BackupFigures { disks, ..Default::default() },
                 }]
             }
+            Act::CopyBackup { backup } => {
+                let disks =
+                    state.backup_named(backup).map(|copy| copy.status.disks.clone()).unwrap_or_default();
+                vec![Command::BackupMade {
+                    task: uid,
+                    figures: BackupFigures { disks, ..Default::default() },
+                }]
+            }
             Act::Recover { .. } => {
                 vec![Command::PoolSearched { task: uid, finds: self.finds(&task.spec.name) }]
             }

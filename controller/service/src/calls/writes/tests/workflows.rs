@@ -147,7 +147,10 @@ pub(super) fn import_image(turn: &mut Turn<'_>) -> Done {
 }
 
 pub(super) fn back_up(turn: &mut Turn<'_>) -> Done {
-    let spec = json!({"vm_name": turn.vm()?.metadata.name, "pool": "nas"});
+    let mut spec = json!({"vm_name": turn.vm()?.metadata.name, "pool": "nas"});
+    if turn.dice.one_in(4) {
+        (spec["copy_of"], spec["pool"]) = (json!(turn.existing(Kind::Backup, |_| true)?.name()), json!("p2"));
+    }
     turn.caller.project = None;
     turn.request(Ask::Create(object(Kind::Backup, &format!("backup-{}", mint::suffix()), &spec)?)).map(drop)
 }
