@@ -39,9 +39,7 @@ pub(crate) async fn run(host: Arc<Host>) {
         for (name, order) in orders.iter().filter(|(name, order)| order.can(name, PoolVerb::Disks)) {
             if kept.insert(order.uid) {
                 host.spawn(keep_in(Arc::clone(&host), name.clone(), order.uid));
-                if order.kind(name).facts().has_directory {
-                    host.spawn(catalog::keep_in(Arc::clone(&host), name.clone(), order.uid));
-                }
+                host.spawn(catalog::keep_in(Arc::clone(&host), name.clone(), order.uid));
                 if !is_local(name) {
                     host.spawn(firmware::keep_in(Arc::clone(&host), name.clone(), order.uid));
                 }

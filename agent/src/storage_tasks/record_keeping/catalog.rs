@@ -18,6 +18,7 @@ use dunlin_model::{ClusterId, Name, PoolId, Revision};
 use dunlin_storage::durable;
 use dunlin_storage::pool_kinds::directory::marker;
 use dunlin_storage::pools::bases;
+use dunlin_storage::pools::pool_record::block_catalog::{self, CATALOG};
 use dunlin_storage::pools::pool_record::{self, IMAGE_FILE, Owner, PoolRecord, Projects, TEMPLATE_FILE};
 use uuid::Uuid;
 
@@ -63,6 +64,9 @@ pub(super) async fn keep_in(host: Arc<Host>, name: Name, uid: PoolId) {
 
 /// Asks for all images and templates, and writes those of the pool. False: it is too early for that.
 async fn write(host: &Host, name: &Name, order: PoolOrder) -> io::Result<bool> {
+    if order.kind(name).is_block_storage() {
+        return write_in_block_storage(host, name, order).await;
+    }
     let Ok(directory) = host.pools.directory(name) else { return Ok(false) };
     let Some(catalog) = cluster_images::catalog(&host.controllers).await else { return Ok(false) };
     let (pool, cluster, revision) = (name.clone(), order.cluster, catalog.revision);
@@ -72,6 +76,15 @@ async fn write(host: &Host, name: &Name, order: PoolOrder) -> io::Result<bool> {
         let place = Place { images: bases::folder(&directory), pool, cluster, revision, since };
         place.take(&owners(&place.pool, catalog, &projects)).map(|()| true)
     };
+    durable::on_own_thread(work).await
+}
+
+async fn write_in_block_storage(host: &Host, name: &Name, order: PoolOrder) -> io::Result<bool> {
+    let Ok(folder) = host.pools.folder(name, CATALOG) else { return Ok(false) };
+    let Some(catalog) = cluster_images::catalog(&host.controllers).await else { return Ok(false) };
+    let (pool, revision) = (name.clone(), catalog.revision);
+    let owners = owners(name, catalog, &host.pools.records.borrow().projects);
+    let work = move || block_catalog::write(&*folder, (&pool, &order), revision, &owners).map(|()| true);
     durable::on_own_thread(work).await
 }
 

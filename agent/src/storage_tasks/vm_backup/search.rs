@@ -98,4 +98,9 @@ impl BlockPlace for BlockStorage {
         let size_bytes = self.runtime.block_on(verbs.size_bytes(&volume)).map_err(io::Error::other)?;
         Ok(Some((volume.path, size_bytes.unwrap_or(0))))
     }
+
+    fn has_image(&self, pool: &Name, sha256: &str) -> io::Result<bool> {
+        let verbs = self.host.volumes.pool(&self.host.pools, Some(pool));
+        verbs.images().map_or(Ok(false), |images| verbs.has(&images.image(pool, sha256).path))
+    }
 }

@@ -10,6 +10,8 @@ use uuid::Uuid;
 
 use super::{Place, unknown};
 use crate::pools::bases;
+use crate::pools::metadata::Folder;
+use crate::pools::pool_record::block_catalog::{self, CATALOG};
 use crate::pools::pool_record::{self, IMAGE_FILE, Owner, PoolRecord, TEMPLATE_FILE};
 
 /// The images and templates in the pools of this host.
@@ -25,19 +27,17 @@ pub(super) struct Catalog<'a> {
 impl<'a> Catalog<'a> {
     pub(super) fn read(own: &'a Place, others: &'a [Place]) -> io::Result<Self> {
         let (mut folders, mut records) = (BTreeMap::new(), Vec::new());
-        for place in std::iter::once(own).chain(others).filter(|place| place.block.is_none()) {
-            for uid in pool_record::folders_of_images(&place.images())? {
-                let mut trouble = String::new();
-                for file in [IMAGE_FILE, TEMPLATE_FILE] {
-                    match pool_record::load(&place.images().join(uid.to_string()).join(file))? {
-                        Some(Ok(record)) if record.owner.uid() == uid && record.owner.file() == file => {
-                            records.push((place, record));
-                        }
-                        Some(Ok(_)) => trouble = format!("{file} belongs to another object"),
-                        Some(Err(why)) => trouble = format!("{file} cannot be used: {why}"),
-                        None => {}
+        for place in std::iter::once(own).chain(others) {
+            for (uid, folder, file) in documents(place)? {
+                let trouble = match pool_record::load_from(&*folder, &file)? {
+                    Some(Ok(record)) if record.owner.uid() == uid && file.contains(record.owner.file()) => {
+                        records.push((place, record));
+                        String::new()
                     }
-                }
+                    Some(Ok(_)) => format!("{file} belongs to another object"),
+                    Some(Err(why)) => format!("{file} cannot be used: {why}"),
+                    None => continue,
+                };
                 if place.pool == own.pool {
                     folders.insert(uid, trouble);
                 }
@@ -102,14 +102,32 @@ impl<'a> Catalog<'a> {
     }
 }
 
+/// The UID of an image or template, and the folder and name of a document that may describe it.
+type Document = (Uuid, Box<dyn Folder>, String);
+
+fn documents(place: &Place) -> io::Result<Vec<Document>> {
+    if let Some(block) = &place.block {
+        let names = block_catalog::documents(&*block.folder(CATALOG))?;
+        return Ok(names.into_iter().map(|(uid, name)| (uid, block.folder(CATALOG), name)).collect());
+    }
+    let folder = |uid: Uuid| -> Box<dyn Folder> { Box::new(place.images().join(uid.to_string())) };
+    let of = |uid| [IMAGE_FILE, TEMPLATE_FILE].map(|file| (uid, folder(uid), file.to_owned()));
+    Ok(pool_record::folders_of_images(&place.images())?.into_iter().flat_map(of).collect())
+}
+
 /// An image as it is in that pool, or why its data cannot be used.
 fn kept(place: &Place, image: &ImageRecord) -> io::Result<Result<ImageRecord, String>> {
+    let here = ImageRecord {
+        spec: ImageSpec { pool: Some(place.pool.clone()), ..image.spec.clone() },
+        ..image.clone()
+    };
+    if let Some(block) = &place.block {
+        let missing = || format!("the data of image {} is missing", image.name);
+        return Ok(block.has_image(&place.pool, &image.spec.sha256)?.then_some(here).ok_or_else(missing));
+    }
     let path = bases::path_in(&place.directory, &image.spec);
     let why = match std::fs::metadata(&path) {
-        Ok(meta) if meta.len() == image.spec.size_bytes => {
-            let spec = ImageSpec { pool: Some(place.pool.clone()), ..image.spec.clone() };
-            return Ok(Ok(ImageRecord { spec, ..image.clone() }));
-        }
+        Ok(meta) if meta.len() == image.spec.size_bytes => return Ok(Ok(here)),
         Ok(meta) => format!("has {} bytes, not {}", meta.len(), image.spec.size_bytes),
         Err(e) if e.kind() == io::ErrorKind::NotFound => "is missing".to_owned(),
         Err(e) => return Err(e),

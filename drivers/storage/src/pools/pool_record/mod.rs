@@ -11,6 +11,7 @@
 //! complete. It has all the secrets of a spec, so only root can read it. Its content is used only after the model has validated it: anybody
 //! may have written to the directory before.
 
+pub mod block_catalog;
 mod directory;
 pub mod firmware;
 pub mod kept_firmware;
@@ -176,10 +177,14 @@ pub fn save(folder: &Path, record: &PoolRecord) -> io::Result<()> {
 
 /// The same in any kind of pool.
 pub fn save_in(folder: &dyn Folder, record: &PoolRecord) -> io::Result<()> {
+    save_as(folder, record.owner.file(), record)
+}
+
+fn save_as(folder: &dyn Folder, name: &str, record: &PoolRecord) -> io::Result<()> {
     let head = Head { version: VERSION, release: env!("CARGO_PKG_VERSION").to_owned() };
     // Indented, because people may have to read it.
     let bytes = serde_json::to_vec_pretty(&Written { head, record })?;
-    folder.write(record.owner.file(), &bytes)
+    folder.write(name, &bytes)
 }
 
 /// Copies the description of a volume to where the volume was copied, in that pool of this host. The new file gets a higher revision, so
