@@ -1,14 +1,15 @@
-//! Asks the controllers for the images of the cluster, their data, and the templates that name them.
+//! Asks the controllers for the images of the cluster, their data, and the templates that name them, and which data in a pool it does not know.
 
 use std::collections::BTreeSet;
 
 use dunlin_model::image::Image;
 use dunlin_model::template::Template;
-use dunlin_model::{Fault, Invalid, Kind, Revision};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Revision};
 use dunlin_proto::v1::object::Choice;
 use dunlin_proto::{OrFault as _, v1};
 use dunlin_storage::images::{Download, ImageServers};
 use futures_util::StreamExt as _;
+use uuid::Uuid;
 
 use crate::controllers::Controllers;
 
@@ -72,6 +73,22 @@ fn read(revision: Revision, images: Vec<Choice>, templates: Vec<Choice>) -> Resu
     let images = images.into_iter().filter_map(image).collect::<Result<_, _>>()?;
     let templates = templates.into_iter().filter_map(template).collect::<Result<_, _>>()?;
     Ok(Catalog { revision, images, templates })
+}
+
+/// Those of these UIDs that the leader does not know.
+pub(crate) async fn unknown_owners(
+    controllers: &Controllers,
+    owners: &BTreeSet<Uuid>,
+) -> Result<BTreeSet<Uuid>, Fault> {
+    let leader =
+        controllers.session().ok_or_else(|| Fault::new(ErrorCode::Unavailable, "there is no session"))?;
+    let request = v1::Owners { uids: owners.iter().map(Uuid::to_string).collect() };
+    let uids = match v1::agent_gate_client::AgentGateClient::new(leader).find_leftovers(request).await {
+        // A leader of an earlier release.
+        Err(status) if status.code() == tonic::Code::Unimplemented => Vec::new(),
+        response => response.or_fault()?.into_inner().uids,
+    };
+    Ok(uids.iter().filter_map(|uid| uid.parse().ok()).collect())
 }
 
 /// All objects of a kind, and the revision of the list. None: no controller could be asked.

@@ -382,6 +382,8 @@ fn a_full_pool_takes_no_new_disk() {
             lock: None,
             luns: Vec::new(),
             damage_met: None,
+            backups_version: String::new(),
+            leftovers: [].into(),
             warnings: Vec::new(),
             has_barrier: false,
             is_server: false,

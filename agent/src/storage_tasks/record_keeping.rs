@@ -6,6 +6,7 @@
 
 mod catalog;
 mod firmware;
+mod leftovers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -42,6 +43,7 @@ pub(crate) async fn run(host: Arc<Host>) {
                 host.spawn(catalog::keep_in(Arc::clone(&host), name.clone(), order.uid));
                 if !is_local(name) {
                     host.spawn(firmware::keep_in(Arc::clone(&host), name.clone(), order.uid));
+                    host.spawn(leftovers::watch(Arc::clone(&host), name.clone(), order.uid));
                 }
             }
         }

@@ -401,6 +401,10 @@ impl AgentGate for Fake {
     type SessionStream = ReceiverStream<Result<v1::ToAgent, Status>>;
     type TunnelStream = Pin<Box<dyn Stream<Item = Result<v1::TunnelChunk, Status>> + Send>>;
 
+    async fn find_leftovers(&self, _: Request<v1::Owners>) -> Result<Response<v1::Owners>, Status> {
+        Ok(Response::new(v1::Owners::default()))
+    }
+
     async fn certify_migration(
         &self,
         request: Request<v1::CertifyMigrationRequest>,

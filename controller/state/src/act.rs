@@ -63,6 +63,9 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::Power { .. }
         | Act::ConfirmOff
         | Act::ForceConfirmOff
+        | Act::AdoptPool
+        | Act::ForgetPool { .. }
+        | Act::RemoveLeftovers { .. }
         | Act::Clone(_)
         | Act::CreateTemplate(_)
         | Act::CreateImage(_)

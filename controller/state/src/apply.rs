@@ -19,8 +19,8 @@ use crate::host::note_unknown_guests;
 use crate::network::host_defined;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, consequences, disk_move, ha, holders, host,
-    image, keys, maintenance, migration, notifier, plain, pool, recommendation, recovery, rights, standby,
-    sweep, time_correction, token, vm, volume, workflow,
+    image, keys, maintenance, migration, notifier, plain, pool, pool_leftovers, pool_ownership,
+    recommendation, recovery, rights, standby, sweep, time_correction, token, vm, volume, workflow,
 };
 
 /// The result of a command.
@@ -227,6 +227,8 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
         Act::Power { .. } | Act::ConfirmOff | Act::ForceConfirmOff => {
             ha::power::create(draft, uid, name, spec)
         }
+        Act::RemoveLeftovers { uids } => pool_leftovers::remove(draft, uid, name, spec, uids),
+        Act::AdoptPool | Act::ForgetPool { .. } => pool_ownership::change(draft, uid, name, spec),
         _ => act::create(draft, uid, name, spec),
     }
 }

@@ -46,6 +46,8 @@ pub mod owners;
 mod pinning;
 pub mod plain;
 mod pool;
+mod pool_leftovers;
+mod pool_ownership;
 mod ports;
 mod project_identity;
 pub mod protection;

@@ -7,11 +7,12 @@
 
 mod catalog;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::desired::PoolOrder;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::recovery::{FoundDisk, FoundVm, PoolFind, PoolFinds, UnknownFind, VmRecord, VolumeRecord};
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource, KeptPoolDisk};
@@ -21,6 +22,8 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::backups::{BackupError, Progress};
+use crate::disks::disk_lock;
+use crate::pool_kinds::block_pool::BlockPool;
 use crate::pools::metadata::Folder;
 use crate::pools::pool_record::firmware::FIRMWARE_FILE;
 use crate::pools::pool_record::{Owner, PoolRecord, VM_FILE, VOLUME_FILE};
@@ -70,6 +73,9 @@ pub trait BlockPlace: std::fmt::Debug + Send + Sync {
 
     /// The path and the size in bytes of a disk, if it exists.
     fn find(&self, owner: Uuid, disk: &Disk) -> io::Result<Option<(PathBuf, u64)>>;
+
+    /// Has the pool, by this name, the data of the image with this hash?
+    fn has_image(&self, pool: &Name, sha256: &str) -> io::Result<bool>;
 }
 
 /// One search.
@@ -88,7 +94,7 @@ impl Place {
         Self { pool, host, directory: directory.to_owned(), volumes: directory.join(VOLUMES), block: None }
     }
 
-    /// A pool without a directory. It has no records of images and templates.
+    /// A pool without a directory.
     pub fn in_block_storage(pool: Name, block: Box<dyn BlockPlace>) -> Self {
         let volumes = pool.as_str().into();
         Self { pool, host: None, directory: PathBuf::new(), volumes, block: Some(block) }
@@ -300,6 +306,29 @@ impl Search {
 
 fn unknown(uid: Uuid, why: &str) -> UnknownFind {
     UnknownFind { uid, why: why.chars().take(WHY_MAX).collect() }
+}
+
+/// The VMs and volumes that have disks in a pool. It blocks.
+pub fn owners_of_disks(order: &PoolOrder) -> io::Result<BTreeSet<Uuid>> {
+    if let Some(pool) = BlockPool::of(order) {
+        return pool.owners_of_disks();
+    }
+    let volumes = Path::new(&order.path).join(VOLUMES);
+    // A folder may be removed meanwhile.
+    let has_any = |uid: &Uuid| has_disks(&volumes.join(uid.to_string())).unwrap_or(false);
+    Ok(pool_record::folders(&volumes)?.into_iter().filter(has_any).collect())
+}
+
+/// Those of the owners whose disks no guest is known to have open. It blocks.
+pub fn not_in_use(order: &PoolOrder, mut owners: BTreeSet<Uuid>) -> BTreeSet<Uuid> {
+    let is_in_use = |owner: Uuid| match BlockPool::of(order) {
+        Some(pool) => pool.is_in_use(owner),
+        None => {
+            Ok(disk_lock::find_open(&Path::new(&order.path).join(VOLUMES).join(owner.to_string()))?.is_some())
+        }
+    };
+    owners.retain(|owner| is_in_use(*owner).is_ok_and(|is_in_use| !is_in_use));
+    owners
 }
 
 fn has_disks(folder: &Path) -> io::Result<bool> {

@@ -168,12 +168,23 @@ impl Pools {
     /// Notes the state of a pool on this host.
     pub fn note(&self, name: &Name, now: HostPool) {
         self.seen.send_if_modified(|seen| {
-            let now = HostPool { lock: seen.get(name).and_then(|seen| seen.lock), ..now };
+            let same = seen.get(name).filter(|seen| seen.uid == now.uid);
+            let mut leftovers = same.map(|seen| seen.leftovers.clone()).unwrap_or_default();
+            leftovers.retain(|owner| !now.discarded.contains(owner));
+            let now = HostPool { lock: seen.get(name).and_then(|seen| seen.lock), leftovers, ..now };
             let is_news = seen.get(name) != Some(&now);
             if is_news {
                 seen.insert(name.clone(), now);
             }
             is_news
+        });
+    }
+
+    /// Adds the owners that the cluster does not know to the state of a pool, once it has one.
+    pub fn note_leftovers(&self, name: &Name, found: &BTreeSet<Uuid>) {
+        self.seen.send_if_modified(|seen| {
+            seen.get_mut(name)
+                .is_some_and(|seen| std::mem::replace(&mut seen.leftovers, found.clone()) != *found)
         });
     }
 

@@ -311,6 +311,12 @@ pub struct HostPool {
     /// verification began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage_met: Option<crate::Timestamp>,
+    /// Changes with the list of backups in a followed pool. Only its keeper reports one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub backups_version: String,
+    /// UIDs of VMs and volumes that have data in the pool, and that the cluster does not know. Only its keeper reports them: the first 100.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leftovers: BTreeSet<Uuid>,
     /// Problems that do not keep the host from using the pool, such as Ceph's failed health checks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -357,6 +363,8 @@ impl HostPool {
             lock: None,
             luns: Vec::new(),
             damage_met: None,
+            backups_version: String::new(),
+            leftovers: BTreeSet::new(),
             warnings: Vec::new(),
             has_barrier: false,
             is_server: false,

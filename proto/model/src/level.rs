@@ -340,6 +340,22 @@ impl Level {
     pub const TIME_CORRECTIONS: Self = Self(6);
     /// The cluster backs itself up on a schedule.
     pub const CLUSTER_BACKUPS: Self = Self(6);
+    /// A storage pool can be followed, adopted again and forgotten.
+    pub const POOL_OWNERSHIP: Self = Self(6);
+    /// A backup whose manifest cannot be read is listed, even if the cluster did not know it.
+    pub const UNREADABLE_BACKUPS: Self = Self(6);
+    /// Backups fail if the key of their pool is wrong, so those that have failed do not keep it from changing.
+    pub const KEY_CHECKS: Self = Self(6);
+    /// A pool in Ceph can keep the data of its images in a second one.
+    pub const DATA_POOLS: Self = Self(6);
+    /// A pool in Ceph can follow a change of its name there.
+    pub const RENAMED_POOLS: Self = Self(6);
+    /// Backups in a bucket can be locked, and read as they were at an earlier time.
+    pub const OBJECT_LOCK: Self = Self(6);
+    /// Backups can be copied from one storage pool to another.
+    pub const BACKUP_COPIES: Self = Self(6);
+    /// Data in a storage pool that no object owns is reported, and can be removed.
+    pub const LEFTOVERS: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

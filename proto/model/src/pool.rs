@@ -122,6 +122,12 @@ pub struct PoolStatus {
     /// The host that prepared the directory. None: no host has yet, and no VM can use the pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepared_by: Option<HostId>,
+    /// UIDs of VMs and volumes that have data in the pool, and that the cluster does not know: the first 100. Determined when the pool is read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leftovers: BTreeSet<Uuid>,
+    /// The pool is being adopted again: its storage gets a new marker, and is never formatted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub readopting: bool,
     /// The host that prepares the directory, removes deleted volumes and the disks of deleted VMs from it, and writes there what images and
     /// templates are.
     #[serde(default, skip_serializing_if = "Option::is_none")]

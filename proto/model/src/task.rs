@@ -92,6 +92,19 @@ pub enum Act {
     },
     /// Free the space in a storage pool that only deleted and failed backups use.
     Reclaim,
+    /// Take over the storage of a pool that this cluster follows, or whose marker another cluster has taken or that has lost it.
+    AdoptPool,
+    /// Remove a storage pool from the cluster with its backups, volumes and images, and leave all of them in the storage.
+    ForgetPool {
+        /// The caller has a copy of the key of its backups. The cluster forgets that too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        key_saved: bool,
+    },
+    /// Remove data from a storage pool that no object of the cluster owns.
+    RemoveLeftovers {
+        /// UIDs of its former owners, as the hosts report them.
+        uids: BTreeSet<Uuid>,
+    },
     /// Move a disk of a VM, or a volume, to other storage. The VM keeps running.
     MoveDisk {
         /// Name of the disk. For a volume, the name of the volume.
@@ -176,6 +189,9 @@ impl Act {
             Self::CopyBackup { .. } => "copy-backup",
             Self::CheckBackups { .. } => "check-backups",
             Self::Reclaim => "reclaim",
+            Self::AdoptPool => "adopt-pool",
+            Self::ForgetPool { .. } => "forget-pool",
+            Self::RemoveLeftovers { .. } => "remove-leftovers",
             Self::MoveDisk { .. } => "move-disk",
             Self::DrainPool { .. } => "drain-pool",
             Self::Recover { .. } => "recover",
@@ -207,6 +223,9 @@ impl Act {
             Self::Backup { .. } | Self::CheckBackups { .. } => Level::BACKUPS,
             Self::ImportImage(import) if import.arch.is_some() => Level::ARCHITECTURES,
             Self::Reclaim => Level::BACKUP_DAMAGE,
+            Self::CopyBackup { .. } => Level::BACKUP_COPIES,
+            Self::RemoveLeftovers { .. } => Level::LEFTOVERS,
+            Self::AdoptPool | Self::ForgetPool { .. } => Level::POOL_OWNERSHIP,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
             Self::Power { force: true, .. } | Self::ForceConfirmOff => Level::CAREFUL_FENCING,
@@ -230,9 +249,14 @@ impl Act {
             | Self::ForceConfirmOff
             | Self::MaintenanceProgram => Kind::Host,
             Self::Maintain(_) => Kind::Cluster,
-            Self::CheckBackups { .. } | Self::Reclaim | Self::DrainPool { .. } | Self::Recover { .. } => {
-                Kind::Pool
-            }
+            Self::AdoptPool
+            | Self::ForgetPool { .. }
+            | Self::RemoveLeftovers { .. }
+            | Self::CopyBackup { .. }
+            | Self::CheckBackups { .. }
+            | Self::Reclaim
+            | Self::DrainPool { .. }
+            | Self::Recover { .. } => Kind::Pool,
             Self::MoveDisk { .. } if kind == Kind::Volume => Kind::Volume,
             Self::CopyVolume(_) => Kind::Volume,
             Self::ImportImage(_) if kind == Kind::Cluster => Kind::Cluster,

@@ -87,7 +87,7 @@ mod capabilities {
         transferred_volumes,
     });
 
-    records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, lock, luns, warnings, has_barrier, is_server, damage_met as damage_met_ms });
+    records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, lock, luns, warnings, has_barrier, is_server, backups_version, leftovers, damage_met as damage_met_ms });
 
     records!(Lun { number, size_mib, volume, sector_bytes });
 

@@ -31,7 +31,7 @@ records!(PoolSpec {
     lock_timeout_s,
 });
 
-records!([default] PoolStatus { prepared_by, keeper, lock, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });
+records!([default] PoolStatus { prepared_by, readopting, leftovers, keeper, lock, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });
 
 mod room {
     use dunlin_model::{Invalid, pool_room as model};

@@ -19,6 +19,9 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
             Act::Save,
             Act::Drain,
             Act::Reclaim,
+            Act::AdoptPool,
+            Act::ForgetPool { key_saved: true },
+            Act::RemoveLeftovers { uids: [uuid::Uuid::max()].into() },
             Act::MaintenanceProgram,
             Act::Maintain(Default::default())
         ]),

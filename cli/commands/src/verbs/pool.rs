@@ -3,6 +3,8 @@
 mod bucket;
 mod key;
 mod keyrings;
+mod leftovers;
+mod ownership;
 mod readiness;
 mod recover;
 mod room;
@@ -88,6 +90,26 @@ pub enum PoolVerb {
     },
     /// Recover VMs, volumes, images and templates found in a storage pool but unknown to the cluster; recovered VMs are left stopped
     Recover(RecoverArgs),
+    /// List the UIDs of VMs and volumes that have data in a storage pool, but are unknown to the cluster
+    Leftovers {
+        name: String,
+        /// Remove the data with this UID, for good
+        #[arg(long, value_name = "UID", num_args = 1..)]
+        remove: Vec<uuid::Uuid>,
+    },
+    /// Take over the storage of a followed pool, or take back one whose marker another cluster has taken or that has lost it
+    Adopt {
+        name: Name,
+        #[command(flatten)]
+        wait: WaitArgs,
+    },
+    /// Remove a storage pool from the cluster, and leave its backups, volumes and images in the storage
+    Forget {
+        name: String,
+        /// Confirm that you have a copy of the pool's backup key; the cluster forgets that too
+        #[arg(long)]
+        key_saved: bool,
+    },
     /// Delete a storage pool
     Delete { name: String },
 }
@@ -277,6 +299,9 @@ pub async fn run(session: &Session, verb: PoolVerb) -> Result<(), Failure> {
             tasks::start_task(session, Kind::Pool, name, Act::DrainPool { to, bandwidth_mib_s }, wait).await
         }
         PoolVerb::Recover(args) => recover::run(session, args).await,
+        PoolVerb::Leftovers { name, remove } => leftovers::run(session, &name, remove).await,
+        PoolVerb::Adopt { name, wait } => ownership::adopt(session, &name, wait).await,
+        PoolVerb::Forget { name, key_saved } => ownership::forget(session, &name, key_saved).await,
         PoolVerb::Delete { name } => delete_and_print(session, Kind::Pool, &name).await,
     }
 }

@@ -51,6 +51,7 @@ const AGENTS: &[&str] = &[
     "/dunlin.v1.AgentGate/Session",
     "/dunlin.v1.AgentGate/Tunnel",
     "/dunlin.v1.AgentGate/CertifyMigration",
+    "/dunlin.v1.AgentGate/FindLeftovers",
     "/dunlin.v1.Fleet/DownloadBlob",
     "/dunlin.v1.Fleet/List",
     "/dunlin.v1.Setup/Leave",

@@ -43,7 +43,7 @@ use tunnels::Tunnels;
 
 use dunlin_service::caller::Peer;
 use dunlin_service::calls::Node;
-use dunlin_service::calls::agents::{EndAsked, EndCertificate, certify_migration};
+use dunlin_service::calls::agents::{EndAsked, EndCertificate, certify_migration, find_leftovers};
 
 /// Messages that may wait for one agent. An agent receives them at once; if one does not, its session ends for lack of answers to pings.
 const TO_AGENT_MAX: usize = 64;
@@ -117,6 +117,14 @@ impl Gate {
             Ok(Response::new(v1::MigrationCertificate { certificate, authorities, peer, name }))
         })
     }
+
+    fn find_leftovers(&self, request: Request<v1::Owners>) -> Answered<'_, v1::Owners> {
+        Box::pin(async move {
+            let owners = read(request.into_inner().uids, "uids").map_err(Fault::from)?;
+            let uids = find_leftovers(&self.node, owners).iter().map(ToString::to_string).collect();
+            Ok(Response::new(v1::Owners { uids }))
+        })
+    }
 }
 
 impl AgentGate for Gate {
@@ -127,5 +135,6 @@ impl AgentGate for Gate {
         session(Streaming<v1::FromAgent>) -> Self::SessionStream;
         tunnel(Streaming<v1::TunnelChunk>) -> Self::TunnelStream;
         certify_migration(v1::CertifyMigrationRequest) -> v1::MigrationCertificate;
+        find_leftovers(v1::Owners) -> v1::Owners;
     }
 }

@@ -58,6 +58,8 @@ mod tests {
                 lock: None,
                 luns: Vec::new(),
                 damage_met: None,
+                backups_version: String::new(),
+                leftovers: [].into(),
                 warnings: Vec::new(),
                 has_barrier: false,
                 is_server: false,

@@ -184,6 +184,7 @@ fn task(act: &Act) -> Description {
         }
         Act::Maintain(request) => listed(request.hosts.iter()),
         Act::Recover { vms, .. } => listed(vms.iter()),
+        Act::RemoveLeftovers { uids } => listed(uids.iter()),
         _ => String::new(),
     };
     with(act.as_str(), detail)

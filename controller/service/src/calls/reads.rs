@@ -61,6 +61,7 @@ pub(super) fn show(node: &Node, state: &State, grants: &Grants, object: &Object)
         pool.status.room = state.room_of_pool(pool);
         pool.status.luns = state.luns_of_pool(pool);
         pool.status.hosts = state.hosts_of_pool(pool);
+        pool.status.leftovers = state.leftovers(pool);
         // They are in `status.luns` already.
         pool.status.hosts.values_mut().for_each(|seen| seen.luns.clear());
         let now = node.time.now();
@@ -97,6 +98,11 @@ fn hide_in_pool(state: &State, grants: &Grants, status: &mut PoolStatus) {
     status.schedules.values_mut().for_each(|schedule| schedule.skipped.retain(|vm, _| sees(Kind::Vm, vm)));
     // Without its volume, a LUN would seem to be free.
     status.luns.retain(|lun| lun.volume.as_ref().is_none_or(|volume| sees(Kind::Volume, volume)));
+    // They may be of any project.
+    if !grants.sees_all(Kind::Vm) {
+        status.leftovers.clear();
+        status.hosts.values_mut().for_each(|seen| seen.leftovers.clear());
+    }
 }
 
 /// The object of that kind and name, or uid, in this controller's copy of the state, if the caller may see it.

@@ -21,7 +21,10 @@ pub(super) fn pools(state: &State, found: &mut Vec<Finding>) {
         }
         report_warnings(state, pool, found);
         report_stuck_lock(state, pool, found);
-        look_at_room(state, pool, found);
+        report_leftovers(state, pool, found);
+        if !pool.spec.follow {
+            look_at_room(state, pool, found);
+        }
         look_at_schedules(state, pool, found);
         look_at_backups(state, pool, found);
         check_libguestfs(state, pool, found);
@@ -105,6 +108,15 @@ fn look_at_room(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
         };
         say(found, Grade::Warning, "space", &format!("pool {}", pool.metadata.name), what, advice);
     }
+}
+
+fn report_leftovers(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
+    let (name, count @ 1..) = (&pool.metadata.name, state.leftovers(pool).len()) else { return };
+    let what = format!("it has data of {count} VMs or volumes that the cluster does not know");
+    let advice = format!(
+        "`dunlin pool recover {name}` brings them back; `dunlin pool leftovers {name}` lists them, and can remove them"
+    );
+    say(found, Grade::Warning, "pool", &format!("pool {name}"), what, &advice);
 }
 
 /// Reports backups that leave the cluster's own storage unencrypted.

@@ -384,6 +384,18 @@ impl State {
                 Asked { reaches, ..Asked::about(Verb::Operate, self, spec.kind, spec.uid) }
             }
             Act::Maintain(_) => Asked::new(Verb::Operate, Kind::Host, Scope::Fleet, &spec.name),
+            Act::RemoveLeftovers { .. } => {
+                let delete = |kind| Need { verb: Verb::Delete, kind, scope: Scope::Fleet };
+                Asked {
+                    more: vec![delete(Kind::Vm), delete(Kind::Volume)],
+                    ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid)
+                }
+            }
+            Act::ForgetPool { .. } => {
+                let delete = |kind| Need { verb: Verb::Delete, kind, scope: Scope::Fleet };
+                let more = vec![delete(Kind::Backup), delete(Kind::Volume), delete(Kind::Image)];
+                Asked { more, ..Asked::fleet(Verb::Delete, self, spec.kind, spec.uid) }
+            }
             Act::Recover { .. } => {
                 // VMs come back in their old projects, and with everything that they used of their hosts.
                 let create = |kind| Need { verb: Verb::Create, kind, scope: Scope::Fleet };

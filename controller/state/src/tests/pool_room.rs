@@ -36,6 +36,8 @@ fn reports(fleet: &mut Fleet, free_mib: u64) {
         lock: None,
         luns: Default::default(),
         damage_met: None,
+        backups_version: String::new(),
+        leftovers: [].into(),
         warnings: Vec::new(),
         has_barrier: false,
         is_server: false,

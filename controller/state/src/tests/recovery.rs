@@ -35,6 +35,8 @@ fn fleet() -> Fleet {
         lock: None,
         luns: Vec::new(),
         damage_met: None,
+        backups_version: String::new(),
+        leftovers: [].into(),
         warnings: Vec::new(),
         has_barrier: false,
         is_server: false,

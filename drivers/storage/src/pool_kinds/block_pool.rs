@@ -1,5 +1,6 @@
 //! The leases, documents and barriers of the kinds of pools that have no directory.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use dunlin_model::ceph::CephPool;
@@ -49,6 +50,22 @@ impl BlockPool {
         match self {
             Self::Ceph(pool) => ceph::metadata::owners(pool),
             Self::San { wwid, .. } => San::of(wwid).owners().map(Vec::from_iter),
+        }
+    }
+
+    /// The VMs and volumes that have disks or drafts. It may block.
+    pub fn owners_of_disks(&self) -> io::Result<BTreeSet<Uuid>> {
+        match self {
+            Self::Ceph(pool) => ceph::Rbd(pool.clone()).owners(),
+            Self::San { wwid, .. } => San::of(wwid).owners_of_disks(),
+        }
+    }
+
+    /// Is a guest known to have a disk of this owner open? A SAN does not show that. It may block.
+    pub fn is_in_use(&self, owner: Uuid) -> io::Result<bool> {
+        match self {
+            Self::Ceph(pool) => ceph::Rbd(pool.clone()).is_in_use(owner),
+            Self::San { .. } => Ok(false),
         }
     }
 

@@ -61,6 +61,7 @@ const PHRASES: Record<string, string> = {
   recover: "recover VMs from @",
   release: "release @",
   remove: "remove @",
+  "remove-leftovers": "remove # from @",
   rename: "rename @ #",
   "renew-recovery-codes": "replace the recovery codes of @",
   reset: "reset @",

@@ -14,6 +14,7 @@ import type { Action, Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import { notify, perform } from "../../ui/Toasts";
+import { RemoveLeftover } from "./Leftovers";
 import { locationOf, stateOfPool, supports } from "./pool";
 import { AddPool, DrainPool, EditPool } from "./poolForms";
 import { Recover } from "./Recover";
@@ -38,6 +39,7 @@ const contentActions = (pool: Pool, { name } = pool.metadata): Actions => [
   ...(pool.spec.follow ? verificationActions(pool) : []),
   supports(pool, "drain") && dialogAction("Drain", LogOut, <DrainPool name={name} />),
   supports(pool, "recovery") && dialogAction("Recover VMs", ArchiveRestore, <Recover name={name} />),
+  !!pool.status.leftovers?.length && dialogAction("Remove leftovers", Eraser, <RemoveLeftover pool={pool} />),
 ];
 
 const adoption = (name: string): Action => ({

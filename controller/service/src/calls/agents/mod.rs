@@ -35,3 +35,12 @@ pub async fn successor(node: &Node) -> String {
     };
     if known { node.leader_endpoint().unwrap_or_default() } else { String::new() }
 }
+
+/// Most leftovers of a pool that are reported: they are part of a host's state. Others follow once these are gone.
+const LEFTOVERS_MAX: usize = 100;
+
+/// Those owners of data in a storage pool that the cluster does not know.
+pub fn find_leftovers(node: &super::Node, owners: Vec<uuid::Uuid>) -> Vec<uuid::Uuid> {
+    let state = node.replica.read();
+    owners.into_iter().filter(|uid| state.is_unowned(*uid)).take(LEFTOVERS_MAX).collect()
+}

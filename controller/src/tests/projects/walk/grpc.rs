@@ -367,6 +367,7 @@ fn without_fields(call: &str) -> Requests {
         | "AgentGate/Session"
         | "AgentGate/Tunnel"
         | "AgentGate/CertifyMigration"
+        | "AgentGate/FindLeftovers"
         | "RaftTransport/Append"
         | "RaftTransport/Vote"
         | "RaftTransport/PreVote"

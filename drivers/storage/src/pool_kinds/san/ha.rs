@@ -11,7 +11,7 @@ use super::leases::LeaseVolume;
 use super::lock::locked;
 use super::state::San;
 use super::upkeep::OUTDATED;
-use super::{documents, fencing};
+use super::{documents, fencing, names};
 use crate::pools::barrier::{Barrier, HostEpoch};
 use crate::pools::metadata::{Folder, Leases};
 
@@ -22,6 +22,16 @@ impl San {
 
     pub(crate) fn folder(self, owner: Uuid) -> impl Folder {
         Documents { san: self, owner }
+    }
+
+    /// The VMs and volumes that have disks. A draft does not count, since only its host can remove it.
+    pub(crate) fn owners_of_disks(&self) -> io::Result<BTreeSet<Uuid>> {
+        let volumes = self.0.group.layout()?.volumes;
+        Ok(volumes
+            .keys()
+            .filter(|name| !names::is_draft(name))
+            .filter_map(|name| names::owner(name))
+            .collect())
     }
 
     /// The VMs and volumes that have documents.

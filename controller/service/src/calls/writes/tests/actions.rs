@@ -290,6 +290,22 @@ fn move_volume(turn: &mut Turn<'_>) -> Done {
     turn.task(Kind::Volume, volume.uid(), act).map(drop)
 }
 
+fn change_ownership(turn: &mut Turn<'_>) -> Done {
+    let uids = [turn.vm()?.metadata.uid.0].into();
+    let act = [Act::AdoptPool, Act::ForgetPool { key_saved: false }, Act::RemoveLeftovers { uids }]
+        [turn.dice.pick(&[0, 1, 2])]
+    .clone();
+    let pool = turn.existing(Kind::Pool, |_| true)?;
+    if matches!(act, Act::ForgetPool { .. }) {
+        let (state, name) = (&turn.site.state, pool.name());
+        let backups = state.backups().filter(|one| one.spec.pool == *name).map(|one| one.metadata.uid.0);
+        let volumes = state.volumes().filter(|one| one.spec.pool == *name).map(|one| one.metadata.uid.0);
+        let images = state.images().filter(|one| one.spec.pool.as_ref() == Some(name));
+        turn.step.named.extend(backups.chain(volumes).chain(images.map(|one| one.metadata.uid.0)));
+    }
+    turn.task(Kind::Pool, pool.uid(), act).map(drop)
+}
+
 fn discard_disk(turn: &mut Turn<'_>) -> Done {
     let kept = |vm: &Vm| vm.status.kept_disks.keys().chain(vm.status.kept_in_pools.keys()).next().cloned();
     let vm = turn.vm_that(|vm| kept(vm).is_some())?;

@@ -1,0 +1,101 @@
+//! Data in a storage pool that no object owns, such as that of a VM which a restored or adopting cluster has not recovered. It is removed only
+//! on request, by its UID.
+
+use std::collections::BTreeSet;
+
+use dunlin_model::host::Host;
+use dunlin_model::pool::Pool;
+use dunlin_model::task::{TaskPhase, TaskSpec};
+use dunlin_model::vm::Disk;
+use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, Object, PoolId, TaskId, VmId, VolumeId};
+use uuid::Uuid;
+
+use crate::draft::Draft;
+use crate::{Rejected, State, act, pool, task};
+
+impl State {
+    /// Would data with this UID belong to nothing? That of a deleted object is still the cluster's until a host has removed it.
+    #[must_use]
+    pub fn is_unowned(&self, uid: Uuid) -> bool {
+        let is_named = || {
+            let text = uid.to_string();
+            self.vms_with_paths().any(|vm| vm.spec.paths().any(|path| path.contains(&text)))
+        };
+        self.level() >= Level::LEFTOVERS
+            && self.vm(VmId(uid)).is_none()
+            && self.volume(VolumeId(uid)).is_none()
+            && !self.pools().any(|pool| pool.status.discard.contains(&uid))
+            && !is_named()
+    }
+
+    /// What the keeper of a pool has found, and is still unowned.
+    #[must_use]
+    pub fn leftovers(&self, pool: &Pool) -> BTreeSet<Uuid> {
+        let keeper = pool.status.keeper.and_then(|host| self.host(host));
+        let report = keeper.and_then(|host| host.status.capabilities.pools.get(&pool.metadata.name));
+        let found = report
+            .filter(|report| report.uid == pool.metadata.uid)
+            .into_iter()
+            .flat_map(|report| &report.leftovers);
+        found.copied().filter(|uid| self.is_unowned(*uid)).collect()
+    }
+}
+
+/// Has the hosts remove leftovers like the data of deleted objects. The task has ended at once.
+pub(crate) fn remove(
+    draft: &mut Draft,
+    uid: TaskId,
+    name: &Name,
+    spec: &TaskSpec,
+    owners: &BTreeSet<Uuid>,
+) -> Result<(), Rejected> {
+    act::refuse_kind(spec, Kind::Pool)?;
+    let pool = draft.take::<Pool>(PoolId(spec.uid))?;
+    let (found, pool) = (draft.state.leftovers(&pool), pool.metadata.name);
+    if let Some(other) = owners.difference(&found).next() {
+        let problem = format!("{other} is not a leftover in pool {pool}");
+        return Err(Invalid::new("spec.act.uids", problem, "one that `dunlin pool leftovers` lists").into());
+    }
+    for owner in owners {
+        if let Some(user) = possible_user(draft.state, *owner) {
+            return Err(Rejected::new(ErrorCode::InUse, format!("cannot remove {owner}: {user}")));
+        }
+        pool::discard(draft, *owner, &[pool.clone()].into());
+    }
+    let message = format!("the hosts remove the data of {} objects", owners.len());
+    task::begin(draft, uid, name, TaskSpec { name: pool, ..spec.clone() }, None)?;
+    act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None)?;
+    draft.answer(Kind::Task, uid.0);
+    Ok(())
+}
+
+/// Describes a guest that may use the data. Not every kind of storage shows what is open.
+fn possible_user(state: &State, owner: Uuid) -> Option<String> {
+    let on_host = |host: &Host| {
+        let (name, mut guests) = (&host.metadata.name, host.status.strangers.iter());
+        if host.status.unheard {
+            return Some(format!("host {name} has not reported since the restore"));
+        }
+        let guest = guests
+            .find(|one| one.vm.0 == owner || one.undescribed || one.volumes.contains(&VolumeId(owner)))?;
+        Some(format!("the unmanaged guest {} on host {name} may use it", guest.name))
+    };
+    state.hosts().find_map(on_host).or_else(|| holder_by_address(state, &owner.to_string()))
+}
+
+/// Describes a VM, snapshot or template with a disk whose path or URL has this UID.
+fn holder_by_address(state: &State, uid: &str) -> Option<String> {
+    let is_there = |disk: &Disk| {
+        disk.path().is_some_and(|path| path.contains(uid))
+            || disk.network().is_some_and(|url| url.to_string().contains(uid))
+    };
+    let has_it = |object: &Object| {
+        let built = if let Object::Vm(vm) = object { vm.status.built.as_ref() } else { None };
+        let mut in_specs = object.vm_specs().into_iter().flat_map(|(_, spec)| &spec.disks);
+        in_specs.any(is_there) || built.is_some_and(|built| built.disks.iter().any(is_there))
+    };
+    let mut holders =
+        [Kind::Vm, Kind::Snapshot, Kind::Template].into_iter().flat_map(|kind| state.objects_of(kind));
+    let holder = holders.find(|object| has_it(object))?;
+    Some(format!("{} {} has it by its path or URL", holder.kind(), holder.name()))
+}
