@@ -83,6 +83,7 @@ async fn carry_out(node: &Node, term: u64, action: Action) -> Done {
                 HaChange::Revoke { .. } => Some("revoke"),
                 HaChange::Expire { .. } => Some("expire"),
                 HaChange::Evict { .. } => Some("evict"),
+                HaChange::Preempted { ref evictions, .. } if !evictions.is_empty() => Some("evict"),
                 _ => None,
             };
             // The monitor sees in the state whether it had an effect.

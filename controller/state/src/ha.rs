@@ -12,6 +12,7 @@ mod fence;
 mod lease;
 mod outage;
 pub(crate) mod power;
+mod preemption;
 
 pub(crate) use admit::refuse;
 pub(crate) use lease::change_length;
@@ -46,6 +47,10 @@ pub(crate) fn change(draft: &mut Draft, change: &HaChange) -> Result<(), Rejecte
             Ok(())
         }
         HaChange::Evict { vm, incarnation, lost_ms } => outage::evict(draft, *vm, *incarnation, *lost_ms),
+        HaChange::Preempt { host, epoch, pools } => preemption::begin(draft, *host, *epoch, pools),
+        HaChange::Preempted { host, epoch, barred, evictions } => {
+            preemption::end(draft, *host, *epoch, barred, evictions)
+        }
         HaChange::BmcChecked { host, generation, problem, detail } => {
             power::checked(draft, *host, *generation, *problem, detail)
         }

@@ -234,12 +234,18 @@ impl State {
         }
     }
 
-    /// Is it enough that its own host kills the guest? The writes that it has queued must be kept out: by locks, or by Ceph's blocklist,
-    /// on which the next host puts it.
+    /// Is it enough that its own host kills the guest? The writes that it has queued must be kept out: by locks, by Ceph's blocklist,
+    /// on which the next host puts it, or by a preemption on a SAN.
     #[must_use]
     pub fn can_evict(&self, vm: &Vm) -> bool {
-        let is_ceph = |name| self.pool_named(name).is_some_and(|pool| pool.spec.ceph.is_some());
-        self.barrier(vm) <= Barrier::Storage && self.barring_pools(vm).into_iter().all(is_ceph)
+        self.barrier(vm) <= Barrier::Storage
+            && (self.level() >= Level::PREEMPTIONS || self.preempting_pools(vm).next().is_none())
+    }
+
+    /// The pools on a SAN that have to shut out the whole host of a VM before that is evicted.
+    pub fn preempting_pools<'a>(&self, vm: &'a Vm) -> impl Iterator<Item = &'a Name> {
+        let is_san = |name: &&Name| self.pool_named(name).is_some_and(|pool| pool.spec.san.is_some());
+        self.barring_pools(vm).into_iter().filter(is_san)
     }
 
     pub(crate) fn strictest<'a>(&self, disks: impl Iterator<Item = &'a Disk>) -> Option<(&'a Disk, Barrier)> {

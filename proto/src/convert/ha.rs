@@ -46,6 +46,7 @@ mod lease {
         daemon,
         silent_since as silent_since_ms,
         revoked_in,
+        preempted_in,
         fenced,
         powered_off as powered_off_ms,
         has_heartbeat,

@@ -163,6 +163,36 @@ fn a_frozen_host_writes_nothing_after_its_thaw() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The host stays up, and its guest hangs in writes that are queued for as long as it has no path.
+#[test]
+fn a_vm_leaves_a_host_that_has_lost_all_paths() -> anyhow::Result<()> {
+    let (site, [cut_off, other]) = (Site::with_guest(&["--ha"])?, HOSTS);
+    site.until_shown("ha forecast -o yaml", "bound_s")?;
+    let paths =
+        |state: &str| format!("for path in /sys/block/sd?; do echo {state} >$path/device/state; done");
+    cut_off.sh(&format!(
+        "sed -i 's/no_path_retry 12/no_path_retry queue/' /etc/multipath.conf; multipathd reconfigure
+         until dmsetup table {WWID} | grep -q queue_if_no_path && multipathd show daemon | grep -q idle; do sleep 1; done; {}",
+        paths("offline")
+    ))?;
+    let written = last(&site.fleet)?;
+    ensure!(site.resumed_at("web", 2)? >= written);
+    ensure!(site.ok("event list")?.contains("HostPreempted"));
+    site.ok("vm destroy web --wait")?;
+    let disk = format!("/dev/dunlin_*/{}.vda.qcow2", site.fleet.vm("web")?.metadata.uid.0.simple());
+    let digest = || other.sh(&format!("head -c 8000000 {disk} >/tmp/disk; md5sum /tmp/disk"));
+    let before = digest()?;
+
+    cut_off.sh(&paths("running"))?;
+    other.until("sg_persist -nk /dev/sda | grep -q ' 4 registered'")?;
+    cut_off.until("dmesg | grep -q 'reservation conflict' && ! pidof qemu-system-x86_64")?;
+    assert_eq!(digest()?, before);
+    site.ok("host cordon host-2")?;
+    site.await_pool(2)?;
+    site.ok("vm start web --wait")?;
+    site.resumed_at("web", 3).map(drop)
+}
+
 #[test]
 fn a_lun_is_refused_wiped_and_adopted_while_agents_are_killed() -> anyhow::Result<()> {
     let [first, second] = HOSTS;

@@ -10,6 +10,7 @@
 
 mod attempt;
 mod barring;
+mod eviction;
 mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ use dunlin_state::protection::{Barrier, has_credible_bmc};
 use dunlin_state::{HaChange, State};
 
 use self::attempt::{Attempt, Pulse, RETRY_MS};
+use self::barring::Barring;
 use self::witnesses::Witnesses;
 use super::storage::LostPools;
 
@@ -69,6 +71,8 @@ pub struct Monitor {
     witnesses: Witnesses,
     powered_ms: BTreeMap<HostId, u64>,
     lost_pools: LostPools,
+    /// For each host that is being preempted, its epoch, and the pool.
+    preemptions: BTreeMap<(HostId, u64, Name), Barring>,
     /// When the steps that need no haste were last taken.
     tended_ms: u64,
     requests: u64,
@@ -103,7 +107,8 @@ impl Monitor {
         if let Some(attempt) = self.attempts.values_mut().find(|attempt| attempt.awaits(id)) {
             return attempt.take_response(heartbeat, now_ms);
         }
-        for barring in self.attempts.values_mut().flat_map(|attempt| attempt.barrings.values_mut()) {
+        let of_silent_hosts = self.attempts.values_mut().flat_map(|attempt| attempt.barrings.values_mut());
+        for barring in of_silent_hosts.chain(self.preemptions.values_mut()) {
             barring.take_response(id, heartbeat.is_some(), now_ms);
         }
     }
@@ -135,10 +140,9 @@ impl Monitor {
         }
         if !may_fence {
             self.lost_pools = LostPools::default();
-        } else if tends {
-            actions.extend(self.lost_pools.step(state, time, now_ms).into_iter().map(Action::Propose));
         }
         if tends {
+            actions.extend(self.evict(state, time, may_fence, now_ms));
             self.tended_ms = now_ms;
         }
         actions

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_model::{HostId, Name, Timestamp};
+use dunlin_state::command::Eviction;
 use dunlin_state::protection::POOL_LOST_MS;
-use dunlin_state::{HaChange, Lookup, State};
+use dunlin_state::{Lookup, State};
 
 use super::{order, restart};
 use crate::{Observed, mirror};
@@ -35,7 +36,7 @@ pub(crate) struct LostPools {
 
 impl LostPools {
     /// The evictions that are due. A guest that could start nowhere else is left to wait for its storage.
-    pub(crate) fn step(&mut self, state: &State, time: Timestamp, now_ms: u64) -> Vec<HaChange> {
+    pub(crate) fn step(&mut self, state: &State, time: Timestamp, now_ms: u64) -> Vec<Eviction> {
         let mut due = self.due(state, now_ms);
         if due.is_empty() || now_ms < self.place_at_ms {
             return Vec::new();
@@ -51,12 +52,17 @@ impl LostPools {
         due.sort_by_key(|(vm, _)| (order::rank(vm), vm.metadata.uid));
         due.dedup_by_key(|(vm, _)| vm.metadata.uid);
         due.retain(|(vm, _)| restart::reserve(&mut snapshot, state, vm).is_ok());
-        let evict = |(vm, lost_ms): (&Vm, u64)| HaChange::Evict {
+        let evict = |(vm, lost_ms): (&Vm, u64)| Eviction {
             vm: vm.metadata.uid,
             incarnation: vm.status.incarnation,
             lost_ms,
         };
         due.into_iter().map(evict).collect()
+    }
+
+    /// Has the next step look for room, however recent the last search is.
+    pub(crate) const fn hasten(&mut self) {
+        self.place_at_ms = 0;
     }
 
     /// The VMs that have been without a pool for long enough, each with that time.
@@ -94,5 +100,9 @@ fn can_take_over(state: &State, host: &Host, pool: &Name) -> bool {
 
 fn is_evictable(state: &State, vm: &Vm, pool: &Name) -> bool {
     let is_idle = vm.status.migration.is_none() && vm.status.task.is_none() && !vm.status.is_evicted();
-    is_idle && vm.spec.pools().contains(pool) && state.gap(vm).is_none() && state.can_evict(vm)
+    is_idle
+        && vm.spec.pools().contains(pool)
+        && state.gap(vm).is_none()
+        && state.tie(vm).is_none()
+        && state.can_evict(vm)
 }

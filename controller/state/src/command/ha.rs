@@ -44,8 +44,23 @@ pub enum HaChange {
     Assessed { vms: Vec<(VmId, Option<String>)> },
     /// The host of a VM has been without one of its storage pools for `lost_ms`, while others have it. It is to end the guest.
     Evict { vm: VmId, incarnation: Incarnation, lost_ms: u64 },
+    /// A host that has lost a SAN is to be shut out of these pools. A `Preempted` has to follow, since only a new epoch lets it in again.
+    Preempt { host: HostId, epoch: u64, pools: BTreeSet<Name> },
+    /// The `barred` pools refuse the writes of this epoch. The VMs whose SAN pools are all among them are evicted as by `Evict`.
+    Preempted { host: HostId, epoch: u64, barred: BTreeSet<Name>, evictions: Vec<Eviction> },
     /// The result of a check of a host's BMC. Refused if the spec of the host has changed.
     BmcChecked { host: HostId, generation: Generation, problem: Option<BmcProblem>, detail: String },
+}
+
+/// A guest that is to end, because its host has lost one of its storage pools.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Eviction {
+    /// Its VM.
+    pub vm: VmId,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// How long others have had the pool meanwhile.
+    pub lost_ms: u64,
 }
 
 impl HaChange {
@@ -56,6 +71,7 @@ impl HaChange {
             Self::ControllerDown { .. } => Level::CONTROLLER_HEALTH,
             Self::Elected { .. } => Level::ELECTION_EVENTS,
             Self::Assessed { .. } => Level::ASSESSMENTS,
+            Self::Preempt { .. } | Self::Preempted { .. } => Level::PREEMPTIONS,
             _ => Level::HIGH_AVAILABILITY,
         }
     }

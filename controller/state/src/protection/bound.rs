@@ -24,7 +24,7 @@ pub const POOL_LOST_MS: u64 = POOL_DETECT_MS + 5_000;
 const POWER_OFF_MS: u64 = 15_000;
 /// Allowance for the storage to bar a host, ms. Ceph takes four seconds, and ten on an overloaded machine.
 const BAR_MS: u64 = 15_000;
-/// An agent waits so much longer for Ceph than for a directory before it reports it as lost, ms.
+/// An agent waits up to so much longer for Ceph or a SAN than for a directory before it reports it as lost, ms.
 const CEPH_PATIENCE_MS: u64 = 30_000;
 /// Allowance for Ceph to go on without a dead machine, ms: by default 15 s for an election, 26 s to mark its OSDs down, and peering.
 const STORAGE_FAILOVER_MS: u64 = 60_000;

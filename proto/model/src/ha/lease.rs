@@ -17,7 +17,7 @@ pub const BAR_TIMEOUT_MS: u64 = 60_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct HostLease {
-    /// The epoch that the host may renew. It rises when the host returns after a revocation, and when the length of leases changes.
+    /// The epoch that the host may renew. It rises after a revocation or a preemption, and when the length of leases changes.
     pub epoch: u64,
     /// The host renews no lower epoch than this.
     pub confirmed_epoch: u64,
@@ -33,6 +33,9 @@ pub struct HostLease {
     /// The storage pools in which its heartbeat has stopped. If there is any, controllers do not renew this epoch.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked_in: BTreeSet<Name>,
+    /// The pools on a SAN from which the host is being shut out, because it has lost its paths. It gets a new epoch afterwards.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub preempted_in: BTreeSet<Name>,
     /// VMs that can neither execute nor write there any more, because the lease has run out. Empty once the host is back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub fenced: BTreeSet<VmId>,

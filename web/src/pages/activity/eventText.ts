@@ -52,6 +52,7 @@ const INTRODUCTIONS: Record<string, string> = {
   HostDown: "is down:",
   HostFenced: "was fenced:",
   HostLeftOff: "was left powered off:",
+  HostPreempted: "was preempted:",
   HostRejoined: "is back:",
   HostRemoved: "left the cluster:",
   HostWoken: "was woken from standby:",

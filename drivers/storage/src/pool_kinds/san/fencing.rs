@@ -64,6 +64,9 @@ fn quiesce(group: &Group) -> io::Result<File> {
             let in_use =
                 |_| io::Error::other(format!("a process still has the deleted volume {} open", mapping.name));
             mapping.remove().map_err(in_use)?;
+        } else if mapping.has_queued_writes()? {
+            // A guest that was killed without paths may still hang in them.
+            return Err(io::Error::other(format!("writes to {} are still queued", mapping.name)));
         }
     }
     Ok(idle)

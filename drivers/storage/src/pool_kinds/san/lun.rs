@@ -39,6 +39,12 @@ impl Mapping {
         Ok(run("dmsetup", &["info", "-c", "--noheadings", "-o", "open", "-u", &self.uuid])?.trim() != "0")
     }
 
+    /// Has a write been submitted that has neither succeeded nor failed? See `inflight` in the kernel's `sysfs-block`.
+    pub(super) fn has_queued_writes(&self) -> io::Result<bool> {
+        let reads_and_writes = std::fs::read_to_string(self.sysfs.join("inflight"))?;
+        Ok(reads_and_writes.split_whitespace().nth(1) != Some("0"))
+    }
+
     /// Fails while a process has it open.
     pub(super) fn remove(&self) -> io::Result<()> {
         match run("dmsetup", &["remove", "-u", &self.uuid]) {
