@@ -6,6 +6,8 @@ use tokio::time::error::Elapsed;
 
 /// Most characters of a server's text in a message, which the cluster stores.
 const TEXT_CHARS_MAX: usize = 200;
+/// A signature is valid only for some minutes after the time of the host that has made it.
+const WRONG_CLOCK: &str = "the clocks of this host and of the server differ";
 
 /// A request to S3 that has failed for good.
 #[derive(Debug, Error)]
@@ -45,6 +47,10 @@ impl Cause {
             "NoSuchBucket" => "the bucket does not exist; create it first",
             "InvalidAccessKeyId" => "the server does not know the access key",
             "SignatureDoesNotMatch" => "the secret key or the region is wrong",
+            "RequestTimeTooSkewed" => WRONG_CLOCK,
+            "AccessDenied" if ["has expired", "not valid yet"].iter().any(|text| original.contains(text)) => {
+                WRONG_CLOCK
+            }
             _ if status.is_redirection() => "the bucket is at another endpoint, or in another region",
             _ if original.is_empty() => status.canonical_reason().unwrap_or("refused"),
             _ => &original,
