@@ -51,6 +51,10 @@ pub(super) fn options(network: &NetworkSource, node: &str) -> Value {
         if auth.password.is_some() {
             let option = if is_ceph(network) { "key-secret" } else { "password-secret" };
             options[option] = json!(secret_id(node));
+            if is_ceph(network) {
+                // Ceph's default. QEMU also reads the host's `ceph.conf`, which may be that of a cluster without authentication.
+                options["auth-client-required"] = json!(["cephx", "none"]);
+            }
         }
     }
     options
@@ -176,7 +180,7 @@ mod tests {
             json!({
                 "driver": "rbd", "pool": "vms", "image": "data", "namespace": "lab",
                 "server": [{ "host": "a", "port": "6789" }, { "host": "::1", "port": "3300" }],
-                "user": "ada", "key-secret": "disk1-password",
+                "user": "ada", "key-secret": "disk1-password", "auth-client-required": ["cephx", "none"],
             }),
         );
     }
