@@ -135,6 +135,9 @@ mod long {
             fleet.line(&format!("vm create {vm} --memory 32 --disk image=disk,pool=ceph --start --wait"))?;
             fleet.line(&format!("vm power-off {vm} --wait"))?;
         }
+        for snapshot in ["first", "second"] {
+            fleet.line(&format!("snapshot create old {snapshot} --wait"))?;
+        }
         let [old, kept] = [fleet.vm("old")?, fleet.vm("kept")?].map(|vm| format!("{}.vda", vm.metadata.uid));
         let snapshot = format!("vms/dunlin/{kept}@keep");
         ceph.admin(&format!(
@@ -142,6 +145,7 @@ mod long {
         ))?;
         ceph.admin("ceph osd pool set-quota vms max_bytes 1")?;
         shows(&fleet, &["doctor"], "POOL_FULL")?;
+        fleet.line("snapshot delete first --wait")?;
         fleet.line("vm delete old --wait")?;
         fleet.line("vm delete kept --wait")?;
         eventually("the image is removed", NOTICE_LIMIT, || {

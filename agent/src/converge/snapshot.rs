@@ -457,10 +457,31 @@ impl SnapshotAct<'_> {
             }
         }
         // A disk that has no file here any more has taken its part of the snapshot along.
-        let (parts, _) = self.parts().await;
+        let (mut parts, _) = self.parts().await;
+        if self.look.guest.iter().all(dunlin_drivers::Guest::has_ended) {
+            self.remove_in_ceph(&mut parts).await?;
+        }
         self.clear(parts).await?;
         self.host.amend(self.vm, |record| drop(record.machines.remove(&uid))).await?;
         self.end(TaskPhase::Succeeded, "the snapshot was deleted".to_owned()).await
+    }
+
+    /// Removes the parts in Ceph pools, which the hypervisor could not open if they are full.
+    async fn remove_in_ceph(&self, parts: &mut SnapshotParts) -> Result<(), Trouble> {
+        for disk in self.snapshot.disks.iter().filter(|disk| disk.pool.is_some()) {
+            let Some(path) = parts.in_ceph.remove(&disk.name).and_then(|_| parts.disks.remove(&disk.name))
+            else {
+                continue;
+            };
+            let dropped = self
+                .host
+                .volumes
+                .pool(&self.host.pools, disk.pool.as_ref())
+                .drop_snapshot(&path, &parts.tag)
+                .await;
+            dropped.map_err(|error| Trouble::NotYet(format!("disk {}: {error}", disk.name)))?;
+        }
+        Ok(())
     }
 
     /// Removes all parts of the snapshot.

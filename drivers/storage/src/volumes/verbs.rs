@@ -203,6 +203,11 @@ pub trait VolumeVerbs: std::fmt::Debug + Send + Sync {
         Ok(())
     }
 
+    /// Deletes a snapshot of the method `Ceph`, if it exists, from a volume that no guest uses. Unlike the hypervisor it can in a full pool.
+    async fn drop_snapshot(&self, _path: &Path, _tag: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Deletes the volume or draft with this path, durably, if it exists. It blocks, so that the caller can keep others away from the
     /// path for as long as the storage takes.
     fn delete(&self, _path: &Path) -> io::Result<()> {

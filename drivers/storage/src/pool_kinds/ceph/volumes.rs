@@ -187,6 +187,11 @@ impl VolumeVerbs for Rbd {
         resize.run().await.map(drop).map_err(|e| volume.io_error(e))
     }
 
+    async fn drop_snapshot(&self, path: &Path, tag: &str) -> io::Result<()> {
+        let removed = self.client().librbd(&["remove_snapshot", image_of(path), tag]).run().await;
+        unless(ErrorKind::NotFound, removed).map(drop)
+    }
+
     fn delete(&self, path: &Path) -> io::Result<()> {
         for _ in 0..CLIENT_PROBES_MAX {
             if !self.is_open(path)? {
