@@ -38,21 +38,36 @@ impl ImageServers for Controllers {
 
 /// The hashes of all images of the cluster. None: no controller could be asked.
 pub(crate) async fn hashes(controllers: &Controllers) -> Option<BTreeSet<String>> {
-    list_hashes(controllers, v1::Consistency::Stale).await
+    let Hashes(images) = list_hashes(controllers, v1::Consistency::Stale).await?;
+    Some(images.into_iter().map(|(sha256, _)| sha256).collect())
 }
 
-/// The same, but up to date: one controller may not have heard of the newest changes yet.
-pub(crate) async fn current_hashes(controllers: &Controllers) -> Option<BTreeSet<String>> {
+/// The hash of each image, and the storage pools that it has moved out of.
+#[derive(Clone, Debug)]
+pub(crate) struct Hashes(Vec<(String, Vec<String>)>);
+
+impl Hashes {
+    /// The hashes of the images that this pool is to keep, if it has them.
+    pub(crate) fn wanted_in(&self, pool: &Name) -> BTreeSet<String> {
+        let wanted = self.0.iter().filter(|(_, former)| !former.iter().any(|left| left == pool.as_str()));
+        wanted.map(|(sha256, _)| sha256.clone()).collect()
+    }
+}
+
+/// All of them, up to date: one controller may not have heard of the newest changes yet.
+pub(crate) async fn current_hashes(controllers: &Controllers) -> Option<Hashes> {
     list_hashes(controllers, v1::Consistency::Linearizable).await
 }
 
-async fn list_hashes(controllers: &Controllers, consistency: v1::Consistency) -> Option<BTreeSet<String>> {
+async fn list_hashes(controllers: &Controllers, consistency: v1::Consistency) -> Option<Hashes> {
     let (_, images) = all(controllers, Kind::Image, consistency).await?;
     let hash = |choice| match choice {
-        Choice::Image(v1::Image { spec: Some(spec), .. }) => Some(spec.sha256),
+        Choice::Image(v1::Image { spec: Some(spec), status, .. }) => {
+            Some((spec.sha256, status.unwrap_or_default().former_pools))
+        }
         _ => None,
     };
-    Some(images.into_iter().filter_map(hash).collect())
+    Some(Hashes(images.into_iter().filter_map(hash).collect()))
 }
 
 /// All images and templates, up to date. None: no controller could be asked, or one of them cannot be read, which would make it seem

@@ -7,6 +7,7 @@
 mod backup_files;
 mod cluster_backup;
 mod display;
+mod image_copy;
 mod image_fetch;
 mod pool_image;
 mod snapshot_disk;
@@ -93,6 +94,7 @@ fn is_transfer(order: &v1::OpenTunnel) -> bool {
         || order.volume_upload.is_some()
         || order.image_upload.is_some()
         || order.image_fetch.is_some()
+        || order.image_copy.is_some()
         || order.snapshot_disk.is_some()
         || order.backup_files.is_some()
         || order.cluster_backup.is_some()
@@ -112,6 +114,7 @@ enum Target {
     DiskCopy(snapshot_disk::Reading),
     Upload(Box<volume::Receiving>),
     Fetch(Box<image_fetch::Fetching>),
+    ImageCopy(Box<image_copy::Copying>),
     ClusterBackup(Box<cluster_backup::Receiving>),
     /// A refusal is sent after the first chunk, so that it keeps its code.
     BackupFiles(Result<dunlin_storage::backup_files::Response, Fault>),
@@ -233,6 +236,10 @@ impl Target {
             Self::ClusterBackup(receiving) => receiving.run(chunks, incoming).await,
             Self::Fetch(fetch) => tokio::select! {
                 () = image_fetch::serve(&fetch, chunks) => {}
+                _ = incoming.message() => {}
+            },
+            Self::ImageCopy(copying) => tokio::select! {
+                () = copying.serve(chunks) => {}
                 _ = incoming.message() => {}
             },
             Self::BackupFiles(response) => tokio::select! {

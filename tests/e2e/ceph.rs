@@ -204,6 +204,23 @@ mod long {
         has_records(&ceph, &fleet, "copy", written)
     }
 
+    /// Through a directory and back, after which the directory can be deleted.
+    #[test]
+    fn real_qemu_a_template_moves_between_pools() -> anyhow::Result<()> {
+        let (ceph, fleet) = start()?;
+        fleet.create_ticking("web", "image=disk,pool=ceph", &[])?;
+        later(&fleet, 3)?;
+        let written = last(&fleet)?;
+        fleet.line("vm destroy web --wait")?;
+        fleet.line("template create site --vm web")?;
+        fleet.line("template move site --pool backups")?;
+        ceph.admin("for one in $(rbd list vms/dunlin | grep ^image); do rbd snap purge vms/dunlin/$one; rbd remove vms/dunlin/$one; done")?;
+        fleet.line("template move site --pool ceph")?;
+        fleet.line("pool delete backups")?;
+        fleet.line("vm create copy --template site --start --wait")?;
+        has_records(&ceph, &fleet, "copy", written)
+    }
+
     /// A client that has written keeps the VM from starting for as long as it lives.
     #[test]
     fn real_qemu_an_open_image_is_not_given_to_a_second_guest() -> anyhow::Result<()> {

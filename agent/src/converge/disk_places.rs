@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use dunlin_model::VmId;
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::vm::Disk;
+use dunlin_model::{Name, VmId};
 use dunlin_storage::disks::disk_room::DiskRoom;
 use dunlin_storage::durable::in_time;
 use dunlin_storage::pool_kinds::directory::free_mib_max;
@@ -74,7 +74,7 @@ impl Host {
             return Err(format!("{} already exists; move it away first", self.stored(&to)));
         }
         if is_there && !is_handed_over {
-            self.refuse_full(&from, moving).await?;
+            self.refuse_full(&from, &moving.disk, moving.to.as_ref()).await?;
         }
         let (from, whole, switched) = (is_there.then_some(from), is_handed_over, is_handed_over);
         Ok(DiskCopy { from, to, live, whole, switched, called_off: None })
@@ -133,10 +133,15 @@ impl Host {
     }
 
     /// Refuses storage that has no room for the copy of the disk with this file.
-    async fn refuse_full(&self, file: &Path, moving: &DiskMoveOrder) -> Result<(), String> {
-        let Some(needs) = self.taken_bytes(file, &moving.disk).await? else { return Ok(()) };
+    pub(crate) async fn refuse_full(
+        &self,
+        file: &Path,
+        disk: &Disk,
+        to: Option<&Name>,
+    ) -> Result<(), String> {
+        let Some(needs) = self.taken_bytes(file, disk).await? else { return Ok(()) };
         let needs_mib = needs >> 20;
-        let folder = match &moving.to {
+        let folder = match to {
             Some(pool) if self.pools.is_block_storage(Some(pool)) => {
                 let seen =
                     self.pools.seen.borrow().get(pool).filter(|seen| seen.total_mib > 0).map(free_mib_max);

@@ -1,4 +1,4 @@
-//! Removes images from the storage pools of this host that the cluster does not have any more.
+//! Removes images from the storage pools of this host that the cluster does not have any more, or has moved elsewhere.
 //!
 //! A pool may have the only copy of an image. So an image is removed only if the cluster did not have it at two checks in a row: there is
 //! time to create it again after a mistaken deletion. And a cluster that has just got a pool, or was restored, cannot tell which images in
@@ -53,10 +53,12 @@ pub(crate) async fn run(host: Arc<Host>) {
         let Some(now) = cluster_images::current_hashes(&host.controllers).await else { continue };
         last = Some(now.clone());
         let Some(before) = before else { continue };
-        let known = Arc::new(Known { now, before });
         // If the cluster was restored meanwhile, its answer may be from before that.
         found.retain(|place| order_of(&host, &place.name).is_some_and(|now| is_same(&now, &place.order)));
-        found.into_iter().for_each(|place| host.spawn(sweep(place, Arc::clone(&known))));
+        for place in found {
+            let known = Known { now: now.wanted_in(&place.name), before: before.wanted_in(&place.name) };
+            host.spawn(sweep(place, known));
+        }
     }
 }
 
@@ -88,7 +90,7 @@ async fn with_images(host: &Host, name: Name, under_way: &UnderWay<PoolId>) -> O
     is_there.then_some(Place { name, directory, verbs, order, turn })
 }
 
-async fn remove_unused(place: Place, known: Arc<Known>) -> io::Result<usize> {
+async fn remove_unused(place: Place, known: Known) -> io::Result<usize> {
     let Place { name: pool, directory, verbs, order, turn } = place;
     if let Some(images) = verbs.images() {
         return images.sweep(&order, &known).await;
@@ -106,7 +108,7 @@ async fn remove_unused(place: Place, known: Arc<Known>) -> io::Result<usize> {
     durable::on_own_thread(work).await
 }
 
-async fn sweep(place: Place, known: Arc<Known>) {
+async fn sweep(place: Place, known: Known) {
     let pool = place.name.clone();
     match remove_unused(place, known).await {
         Ok(0) => {}

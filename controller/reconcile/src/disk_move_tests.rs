@@ -135,7 +135,10 @@ fn a_pool_is_emptied() {
     }
     let drain = &fleet.state.task(DRAIN).unwrap().status;
     assert_eq!(drain.phase, TaskPhase::Succeeded, "{}", drain.message);
-    assert_eq!(drain.message, "2 disks moved, none is left in the pool; it keeps 1 image");
+    assert_eq!(
+        drain.message,
+        "2 disks moved, none is left in the pool; it keeps 1 image; see `dunlin image move`"
+    );
     let speeds = fleet.state.tasks().map(|task| task.spec.act.bandwidth_mib_s());
     assert_eq!(speeds.collect::<Vec<_>>(), [7; 3], "each disk moves as fast as the pool may be emptied");
     assert_eq!(fleet.state.volume(VolumeId(VOLUME)).unwrap().spec.pool, name("new"));

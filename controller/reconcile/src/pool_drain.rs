@@ -7,7 +7,7 @@ use dunlin_model::numbers::plural;
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::Vm;
 use dunlin_model::volume::Volume;
-use dunlin_model::{Kind, Name, TaskId, Timestamp, VolumeId};
+use dunlin_model::{Kind, Level, Name, TaskId, Timestamp, VolumeId};
 use dunlin_state::{Command, Lookup, State, Write};
 
 use super::drain::uid_of;
@@ -76,7 +76,9 @@ fn rest(state: &State, pool: &Name) -> String {
         .into_iter()
         .filter(|(number, _)| *number > 0);
     let stays: Vec<String> = stays.map(|(number, noun)| plural(number, noun)).collect();
-    if stays.is_empty() { String::new() } else { format!("; it keeps {}", stays.join(" and ")) }
+    let advice =
+        if images > 0 && state.level() >= Level::IMAGE_MOVES { "; see `dunlin image move`" } else { "" };
+    if stays.is_empty() { String::new() } else { format!("; it keeps {}{advice}", stays.join(" and ")) }
 }
 
 /// Reports the running move, or cancels it if the drain was cancelled.

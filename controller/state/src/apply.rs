@@ -152,6 +152,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::DiskHandedOver { task } => disk_move::hand_over(draft, *task),
         Command::UploadEnded { volume, failure } => volume::end_upload(draft, *volume, failure),
         Command::ImageMeasured { image, disk_bytes } => image::measured(draft, *image, *disk_bytes),
+        Command::ImageMoved(copy) => image::place::moved(draft, copy),
         Command::PoolSearched { task, finds } => recovery::searched(draft, *task, finds),
         Command::Notified { notifier, through } => notifier::delivered(draft, *notifier, *through),
         Command::NotifyFailed { notifier, problem } => notifier::failed(draft, *notifier, problem),

@@ -2,6 +2,7 @@
 
 mod claim;
 mod ha;
+mod image;
 mod level;
 mod login;
 mod maintenance;
@@ -37,7 +38,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use claim::{Claim, Expected};
-pub use ha::HaChange;
+pub use ha::{Eviction, HaChange};
+pub use image::ImageCopy;
 pub use login::{LoginWrite, OneTimeCode, PendingLink, SecondFactor};
 pub use maintenance::{MaintenanceStep, StandbyChange, WaveHost};
 pub use object::ObjectWrite;
@@ -171,6 +173,8 @@ pub enum Command {
     UploadEnded { volume: VolumeId, failure: String },
     /// The virtual size of the disk in an image, read from its data.
     ImageMeasured { image: ImageId, disk_bytes: u64 },
+    /// A host has copied an image to the storage pool that it moves to.
+    ImageMoved(ImageCopy),
     /// A notifier has delivered its events up to this one.
     Notified { notifier: NotifierId, through: EventId },
     /// A notifier could not deliver its events.

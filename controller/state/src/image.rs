@@ -3,6 +3,7 @@
 //! Users delete images. Only those that were made for clones or as media are deleted automatically, once nothing needs them.
 
 pub(crate) mod exclusive;
+pub(crate) mod place;
 pub(crate) mod project;
 
 use dunlin_model::event::EventLevel;

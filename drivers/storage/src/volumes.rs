@@ -17,6 +17,7 @@ mod files;
 mod firmware;
 mod flatten;
 mod format;
+mod image_copy;
 mod image_file;
 mod linked;
 mod making;

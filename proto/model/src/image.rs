@@ -2,6 +2,8 @@
 
 mod header;
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -186,4 +188,7 @@ pub struct ImageStatus {
     /// Size of the disk in the image, bytes. None: that of the file, as for every raw image, or the cluster has not read it yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_bytes: Option<u64>,
+    /// Storage pools that it has moved out of. Hosts remove the copy there once no disk builds on it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_pools: BTreeSet<Name>,
 }

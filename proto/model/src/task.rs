@@ -259,6 +259,8 @@ impl Act {
             | Self::Recover { .. } => Kind::Pool,
             Self::MoveDisk { .. } if kind == Kind::Volume => Kind::Volume,
             Self::CopyVolume(_) => Kind::Volume,
+            Self::MoveImages { .. } if kind == Kind::Template => Kind::Template,
+            Self::MoveImages { .. } => Kind::Image,
             Self::ImportImage(_) if kind == Kind::Cluster => Kind::Cluster,
             Self::ImportImage(_) => Kind::Project,
             _ => Kind::Vm,

@@ -90,7 +90,7 @@ mod image {
 
     records!(ClonedFrom { snapshot, disk, exclusive, host });
 
-    records!([default] ImageStatus { disk_bytes });
+    records!([default] ImageStatus { disk_bytes, former_pools });
 }
 
 mod event {

@@ -20,6 +20,7 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
             Act::Drain,
             Act::Reclaim,
             Act::AdoptPool,
+            Act::MoveImages { pool: dunlin_model::local_pool::local_pool() },
             Act::ForgetPool { key_saved: true },
             Act::RemoveLeftovers { uids: [uuid::Uuid::max()].into() },
             Act::MaintenanceProgram,

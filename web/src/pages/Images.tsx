@@ -1,4 +1,4 @@
-import { Cpu, Disc3, FolderInput, Globe, History, LayoutTemplate, Plus, Upload } from "lucide-react";
+import { Cpu, Disc3, FolderInput, Globe, History, LayoutTemplate, MoveRight, Plus, Upload } from "lucide-react";
 import { useState, type DragEvent, type ReactNode } from "react";
 import { navigate } from "wouter/use-browser-location";
 import { ANYWHERE, useCan, type Can } from "../api/account";
@@ -15,8 +15,17 @@ import { Empty } from "../ui/states";
 import { useRoute } from "../url";
 import { ImportImage, SetArchitecture, UploadImage } from "./images/dialogs";
 import { isIso } from "./images/kinds";
+import { MoveImages } from "./images/MoveImages";
 import { TemplateVersions } from "./images/TemplateVersions";
 import { TransferDialog } from "./TransferDialog";
+
+const moveToPool = (can: Can, kind: "Image" | "Template", object: Schema["Image" | "Template"]): Action | false =>
+  can("update", kind) &&
+  can("update", "Pool") && {
+    label: "Move to a pool",
+    icon: MoveRight,
+    run: () => openDialog(<MoveImages {...{ kind, object }} />),
+  };
 
 const createFrom = (can: Can, from: string, name: string): Action | false =>
   can("create", "Vm", ANYWHERE) && {
@@ -94,6 +103,7 @@ function ImageList(): ReactNode {
         icon: FolderInput,
         run: () => openDialog(<TransferDialog kind="Image" object={image} />),
       },
+    !!image.spec.pool && moveToPool(can, "Image", image),
     can("delete", "Image", image.spec.project) &&
       deletion(
         image,
@@ -133,6 +143,7 @@ function Templates(): ReactNode {
       icon: History,
       run: () => openDialog(<TemplateVersions template={template} />),
     },
+    versions.some(({ vm }) => vm.disks?.some(({ pool }) => pool)) && moveToPool(can, "Template", template),
     can("delete", "Template", project) &&
       deletion(
         template,

@@ -84,6 +84,13 @@ pub enum ImageVerb {
         #[arg(long)]
         arch: Arch,
     },
+    /// Move an image to another storage pool; linked disks keep working where they are
+    Move {
+        name: String,
+        /// Storage pool to move it to
+        #[arg(long)]
+        pool: Name,
+    },
     /// Move an image of a project to another one; the VMs that use it keep it
     Transfer {
         name: String,
@@ -115,6 +122,18 @@ const FETCH_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for the time in which a server sends nothing.
 const FETCH_SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// Moves an image, or those of a template.
+pub(super) async fn move_images(
+    session: &Session,
+    (kind, name): (Kind, &str),
+    pool: Name,
+) -> Result<(), Failure> {
+    session.fleet.refuse_newer(Level::IMAGE_MOVES).await?;
+    let moved = format!("moved to pool {pool}");
+    workflow::run(session, (kind, name), Act::MoveImages { pool }, "not everything was moved").await?;
+    done(session, &moved, &session.fleet.get(kind, name).await?)
+}
+
 pub async fn run(session: &Session, verb: ImageVerb) -> Result<(), Failure> {
     match verb {
         ImageVerb::Import { name, source, format, arch, pool, remote: true, sha256, new } => {
@@ -142,6 +161,7 @@ pub async fn run(session: &Session, verb: ImageVerb) -> Result<(), Failure> {
             };
             output::done(session.format, "changed", &session.fleet.update(Kind::Image, &name, set).await?)
         }
+        ImageVerb::Move { name, pool } => move_images(session, (Kind::Image, &name), pool).await,
         ImageVerb::Transfer { name, args } => crossing::transfer(session, Kind::Image, &name, &args).await,
         ImageVerb::List(args) => listing::run(session, Kind::Image, &args).await,
         ImageVerb::Show { name } => objects::show(session, Kind::Image, &name).await,

@@ -35,6 +35,13 @@ pub enum TemplateVerb {
     List(ListArgs),
     /// Show one template with all its versions
     Show { name: String },
+    /// Move the images of a template to another storage pool, where new VMs then get their disks
+    Move {
+        name: String,
+        /// Storage pool to move them to
+        #[arg(long)]
+        pool: Name,
+    },
     /// Delete a template and its images; VMs created from it are kept
     Delete {
         name: String,
@@ -80,6 +87,7 @@ pub async fn run(session: &Session, verb: TemplateVerb) -> Result<(), Failure> {
         }
         TemplateVerb::List(args) => listing::run(session, Kind::Template, &args).await,
         TemplateVerb::Show { name } => objects::show(session, Kind::Template, &name).await,
+        TemplateVerb::Move { name, pool } => image::move_images(session, (Kind::Template, &name), pool).await,
         TemplateVerb::Delete { name, version } => delete(session, &name, version).await,
     }
 }

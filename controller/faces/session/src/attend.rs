@@ -219,6 +219,19 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    fn take_report(&mut self, report: v1::Report) -> Result<(), dunlin_model::Invalid> {
+        let _timed = metrics::SESSION_REPORT.time();
+        let report = Report {
+            complete: report.complete,
+            vms: read(report.vms, "vms")?,
+            gone: read(report.gone, "gone")?,
+            acts: read(report.acts, "acts")?,
+            taken: Revision(report.generation),
+        };
+        self.due |= self.host.take_report(report);
+        Ok(())
+    }
+
     /// Sends what the host should be doing. If the agent has not yet received earlier messages, it gets the newest desired set later,
     /// instead of behind older ones. Then this returns when.
     fn send_orders(&mut self) -> Result<Option<Instant>, End> {
@@ -263,15 +276,7 @@ impl<'a> Session<'a> {
         let nonsense = |e: dunlin_model::Invalid| End::Dismissed(e.into());
         match message.message {
             Some(from_agent::Message::Report(report)) => {
-                let _timed = metrics::SESSION_REPORT.time();
-                let report = Report {
-                    complete: report.complete,
-                    vms: read(report.vms, "vms").map_err(nonsense)?,
-                    gone: read(report.gone, "gone").map_err(nonsense)?,
-                    acts: read(report.acts, "acts").map_err(nonsense)?,
-                    taken: Revision(report.generation),
-                };
-                self.due |= self.host.take_report(report);
+                self.take_report(report).map_err(nonsense)?;
             }
             Some(from_agent::Message::Capabilities(capabilities)) => {
                 let capabilities = read(Some(capabilities.known()), "capabilities").map_err(nonsense)?;
@@ -313,6 +318,9 @@ impl<'a> Session<'a> {
             }
             Some(from_agent::Message::PoolListed(listed)) => {
                 self.agent.pool_files.respond(listed.id, listed.response.unwrap_or_default(), listed.error);
+            }
+            Some(from_agent::Message::DiskMeasured(v1::DiskMeasured { id, space, error })) => {
+                self.agent.disks.respond(id, space.unwrap_or_default(), error);
             }
             Some(from_agent::Message::FileMeasured(file)) => {
                 self.agent.files.respond(file.id, file.size_bytes, String::new());

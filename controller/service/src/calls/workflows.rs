@@ -8,6 +8,7 @@
 
 mod clone;
 mod image;
+mod image_move;
 mod import;
 mod steps;
 pub(super) mod template;

@@ -37,6 +37,7 @@ impl Command {
             Self::UploadEnded { .. } => Level::VOLUMES,
             Self::PoolSearched { .. } => Level::POOL_RECORDS,
             Self::ImageMeasured { .. } => Level::IMAGE_SIZES,
+            Self::ImageMoved(_) => Level::IMAGE_MOVES,
             Self::Acknowledge { .. } => Level::ACKNOWLEDGEMENTS,
             Self::ClusterBackedUp { .. } => Level::CLUSTER_BACKUPS,
             Self::SetTimeBack { .. } => Level::TIME_CORRECTIONS,

@@ -48,6 +48,7 @@ const PHRASES: Record<string, string> = {
   maintain: "start maintenance of #",
   migrate: "migrate @ #",
   "move-disk": "move # for @",
+  "move-images": "move @ #",
   pause: "pause @",
   "power-off": "power off @",
   "power-on": "power on @",

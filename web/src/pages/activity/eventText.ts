@@ -58,6 +58,7 @@ const INTRODUCTIONS: Record<string, string> = {
   HostWoken: "was woken from standby:",
   ImageTransferred: "was moved:",
   ImageImported: "was imported:",
+  ImageMoved: "was moved",
   LeaseDaemonLost: "lost its lease daemon:",
   LeaseRevoked: "lost its lease:",
   LevelRaised: "was upgraded:",

@@ -411,6 +411,10 @@ impl Steps {
     pub(super) async fn end(&self, result: &Result<String, Stop>) -> Result<(), Fault> {
         match result {
             Ok(made) => self.progress(TaskPhase::Succeeded, 100, made).await,
+            Err(Stop::Cancelled) if matches!(self.task.spec.act, Act::MoveImages { .. }) => {
+                self.progress(TaskPhase::Cancelled, 0, "the images that had moved stay in their new pool")
+                    .await
+            }
             Err(Stop::Cancelled) => self.progress(TaskPhase::Cancelled, 0, "nothing was made").await,
             Err(Stop::Failed(Fault { code, message, .. })) => {
                 let task = self.task.metadata.uid;

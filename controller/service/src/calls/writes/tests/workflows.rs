@@ -6,8 +6,9 @@ use dunlin_model::snapshot::Snapshot;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{ClonedDisk, Disk, DiskSource, Power, Vm, VmClone, VmSpec};
 use dunlin_model::workflow::{NewClone, NewTemplate};
-use dunlin_model::{Kind, Labels, Name, Object, TaskId};
+use dunlin_model::{ImageId, Kind, Labels, Name, Object, TaskId};
 use dunlin_state::Command;
+use dunlin_state::command::ImageCopy;
 use dunlin_state::rights::Subject;
 use serde_json::json;
 
@@ -143,6 +144,25 @@ pub(super) fn import_image(turn: &mut Turn<'_>) -> Done {
         let mut spec = image("raw");
         spec["project"] = json!(project);
         turn.request(Ask::Create(object(Kind::Image, called, &spec)?)).map(drop)
+    })
+}
+
+pub(super) fn move_image(turn: &mut Turn<'_>) -> Done {
+    let (called, [from, pool]) = (turn.dice.pick(&IMAGES), [(); 2].map(|()| any(&mut turn.dice, &POOLS)));
+    if turn.site.state.image_named(&name(called)).is_none() {
+        let mut spec = image("qcow2");
+        (spec["project"], spec["pool"]) = (json!(turn.project), json!(from));
+        return turn.request(Ask::Create(object(Kind::Image, called, &spec)?)).map(drop);
+    }
+    let found = turn.existing(Kind::Image, |_| true)?;
+    let (image, act) = (ImageId(found.uid()), Act::MoveImages { pool: pool.clone() });
+    workflow(turn, Ask::StartTask { kind: Kind::Image, name: image.to_string(), act }, |turn, _| {
+        turn.step
+            .named
+            .extend(turn.site.state.templates().map(|template| template.metadata.uid.0).chain([image.0]));
+        turn.site
+            .apply(&Command::ImageMoved(ImageCopy { image, pool, size_bytes: 1 << 20, disk_bytes: 1 << 20 }))
+            .map(drop)
     })
 }
 

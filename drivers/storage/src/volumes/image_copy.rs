@@ -1,0 +1,68 @@
+//! Copies an image from one storage pool to another, whatever their kinds.
+
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use dunlin_model::Name;
+use dunlin_model::image::ImageSpec;
+use dunlin_model::vm::{Disk, DiskSource};
+
+use super::files::with_file;
+use super::{Files, OnProgress, Volume, VolumeError, VolumeVerbs as _, Volumes, convert, pooled};
+use crate::durable;
+use crate::pools::{Pools, bases};
+
+impl Volumes {
+    /// The copy of an image in a pool, and its size there, bytes. It is not removed for a while, even if the cluster does not need it yet.
+    pub async fn find_image(
+        &self,
+        pools: &Pools,
+        pool: &Name,
+        image: &ImageSpec,
+    ) -> Result<Option<(Volume, u64)>, VolumeError> {
+        pooled::refuse_unmounted(pools, pool).await?;
+        let (bytes, volume) = match self.kept_image(pools, pool, &image.sha256)? {
+            Some(kept) => (kept.find().await?, kept.volume),
+            None => {
+                let file = file_of(pools, pool, image)?;
+                (with_file(&file, |path| bases::find(path, Some(UNIX_EPOCH))).await?, file)
+            }
+        };
+        Ok(bytes.map(|bytes| (volume, bytes)))
+    }
+
+    /// Writes the image, whose data `from` has, to a pool. Dropping the call cancels it.
+    pub async fn copy_image(
+        &self,
+        pools: &Pools,
+        (from, image): (&Volume, &ImageSpec),
+        to: &Name,
+        progress: OnProgress<'_>,
+    ) -> Result<(), VolumeError> {
+        if let Some(kept) = self.kept_image(pools, to, &image.sha256)? {
+            return kept.write(&from.disk_file(), 0, progress).await.map(drop);
+        }
+        let (files, file) = (Files::default(), file_of(pools, to, image)?);
+        let draft = Volume { path: with_file(&file, bases::half_made).await?, ..file.clone() };
+        let written = match pools.is_block_storage(from.disk.pool.as_ref()) {
+            true => convert(&files, (&from.disk_file(), &draft), 0, progress).await,
+            // Byte for byte: it may be a kernel.
+            false => files.copy(from, &draft, 0, progress).await,
+        };
+        if let Err(error) = written {
+            // A sweep removes it otherwise.
+            let _ = with_file(&draft, |path: &Path| durable::remove(path)).await;
+            return Err(error);
+        }
+        let (beside, base) = (draft.path, file.path.clone());
+        durable::on_own_thread(move || bases::keep(&beside, &base)).await.map_err(|e| file.io_error(e))
+    }
+}
+
+/// The file of an image in a pool with a directory, whether or not it exists.
+fn file_of(pools: &Pools, pool: &Name, image: &ImageSpec) -> Result<Volume, VolumeError> {
+    let directory = pools.directory(pool).map_err(|why| VolumeError::Pool { pool: pool.clone(), why })?;
+    let disk = Disk::new("image".parse().expect("it is a name"), DiskSource::EmptyMib(1));
+    let disk = Disk { pool: Some(pool.clone()), format: bases::format_of(image.format), ..disk };
+    Ok(Volume::file(&disk, bases::path_in(&directory, image)))
+}
