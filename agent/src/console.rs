@@ -139,6 +139,12 @@ async fn open(host: &Arc<Host>, consoles: &Consoles, asked: &v1::OpenTunnel) -> 
     if let Some(asked) = asked.pool_image.clone() {
         return pool_image::check(host, *asked).await.map(Target::PoolImage);
     }
+    if let Some(order) = asked.image_copy.clone() {
+        return image_copy::open(host, order).map(|copying| Target::ImageCopy(Box::new(copying)));
+    }
+    if let Some(order) = asked.foreign_image.clone() {
+        return pool_image::check_foreign(host, order).await.map(Target::PoolImage);
+    }
     if let Some(order) = asked.backup_files.clone() {
         return Ok(Target::BackupFiles(backup_files::open(host, *order)));
     }

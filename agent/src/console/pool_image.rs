@@ -37,6 +37,15 @@ pub(super) async fn check(host: &Host, asked: v1::ImageSpec) -> Result<u64, Stri
     looked.map_err(|why| format!("storage pool {pool} does not have the image: {why}"))
 }
 
+/// Refuses an RBD image on which no volume of the pool can build. Returns its size, bytes.
+pub(super) async fn check_foreign(host: &Host, order: v1::ForeignImageOrder) -> Result<u64, String> {
+    let pool = read(order.pool, "pool").map_err(|e| e.to_string())?;
+    host.pools.ready(&pool)?;
+    let verbs = host.volumes.pool(&host.pools, Some(&pool));
+    let images = verbs.foreign_images().ok_or("the pool is not in Ceph")?;
+    images.check(&order.image).await.map_err(|e| e.to_string())
+}
+
 /// The size of the image's disk, bytes, or what is wrong with its file. Only the first bytes are read, because a user waits.
 fn look(directory: &Path, order: &PoolOrder, image: &ImageSpec) -> io::Result<Result<u64, String>> {
     let since = marker::known_since(directory, order)?;

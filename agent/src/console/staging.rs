@@ -47,13 +47,7 @@ impl Staging {
         let progress = |percent| {
             stage.send_replace((percent, "copying the disk into its storage pool"));
         };
-        if let Some((uid, record)) = self.volume.zip(upload.record.clone()) {
-            let folder = self.host.pools.folder(&self.pool, uid.0).map_err(UploadError::Away)?;
-            durable::on_own_thread(move || {
-                folder.make().and_then(|()| pool_record::save_in(&*folder, &record))
-            })
-            .await?;
-        }
+        self.save_record(upload).await?;
         let file = DiskFile::new(upload.target.clone(), upload.format);
         let written = self.destination(upload)?.write(&file, 0, &progress).await;
         let own_folder = self.volume.map(|_| self.folder.clone());
@@ -62,6 +56,21 @@ impl Staging {
         })
         .await?;
         Ok(written.map(drop)?)
+    }
+
+    /// Makes the volume on an image that the storage has already.
+    pub(super) async fn adopt(&self, upload: &Upload, image: &str) -> Result<(), UploadError> {
+        self.save_record(upload).await?;
+        Ok(self.destination(upload)?.adopt(image, upload.size_mib.unwrap_or(0) << 20).await?)
+    }
+
+    async fn save_record(&self, upload: &Upload) -> Result<(), UploadError> {
+        let Some((uid, record)) = self.volume.zip(upload.record.clone()) else { return Ok(()) };
+        let folder = self.host.pools.folder(&self.pool, uid.0).map_err(UploadError::Away)?;
+        Ok(durable::on_own_thread(move || {
+            folder.make().and_then(|()| pool_record::save_in(&*folder, &record))
+        })
+        .await?)
     }
 
     fn destination(&self, upload: &Upload) -> Result<Destination, VolumeError> {

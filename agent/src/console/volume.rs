@@ -13,7 +13,7 @@ use dunlin_proto::{read, v1};
 use dunlin_storage::pools::pool_record::{Owner, PoolRecord};
 use dunlin_storage::transfers::disk_copies::{FileVersion, Source};
 use dunlin_storage::transfers::uploads::{Received, Stage, Upload, UploadError, Writing};
-use dunlin_storage::volumes::{Volume, VolumeVerbs, pooled};
+use dunlin_storage::volumes::{Volume, VolumeError, VolumeVerbs, pooled};
 use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 
@@ -95,6 +95,8 @@ enum Origin {
     Unhashed,
     /// Another volume.
     Volume(Box<DiskFile>),
+    /// An RBD image of this name, which is not copied.
+    Foreign(String),
 }
 
 /// Finds out where the file of the volume has to be.
@@ -120,7 +122,7 @@ pub(super) async fn upload(host: &Arc<Host>, asked: v1::VolumeUploadOrder) -> Re
     let upload = Upload { target, format, size_mib: Some(asked.size_mib), file, record };
     let origin = match asked.original {
         Some(original) => Origin::Volume(Box::new(locate(host, original).await?.2)),
-        None => Origin::Client,
+        None => asked.foreign_image.map_or(Origin::Client, Origin::Foreign),
     };
     Ok(Receiving { host: Arc::clone(host), pool, upload, offset: asked.offset, origin, staging })
 }
@@ -166,7 +168,8 @@ impl Receiving {
             return Ok(());
         }
         let Some(bytes) = self.take_in(received.bytes, chunks, incoming).await? else { return Ok(()) };
-        if !matches!(self.origin, Origin::Volume(_)) && !self.upload.is_complete(bytes).await? {
+        if matches!(self.origin, Origin::Client | Origin::Unhashed) && !self.upload.is_complete(bytes).await?
+        {
             say(chunks, Received { bytes, ..Received::default() }).await;
             return Ok(());
         }
@@ -257,11 +260,15 @@ impl Receiving {
         let began = Instant::now();
         let upload = match self.origin {
             Origin::Unhashed => self.upload.hashed(stage).await?,
-            Origin::Client | Origin::Volume(_) => self.upload.clone(),
+            Origin::Client | Origin::Volume(_) | Origin::Foreign(_) => self.upload.clone(),
         };
         loop {
             let is_made = match &self.origin {
                 Origin::Volume(original) => upload.copy(original, stage).await?,
+                Origin::Foreign(image) => {
+                    let staging = self.staging.as_ref().ok_or(VolumeError::Unsupported("adopt"))?;
+                    return Box::pin(staging.adopt(&upload, image)).await.map(|()| upload);
+                }
                 Origin::Client | Origin::Unhashed => upload.finish(stage).await?,
             };
             if is_made {

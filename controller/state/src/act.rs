@@ -70,6 +70,8 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::CreateTemplate(_)
         | Act::CreateImage(_)
         | Act::ImportImage(_)
+        | Act::MoveImages { .. }
+        | Act::AdoptVolume(_)
         | Act::CopyVolume(_) => {
             let problem = format!("{} cannot be started as a task", spec.act.as_str());
             let allowed = "create the backup, or create or delete the snapshot";

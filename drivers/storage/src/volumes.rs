@@ -67,8 +67,8 @@ pub use media::without_missing_media;
 pub use transfer::Destination;
 pub(crate) use transfer::convert;
 pub use verbs::{
-    ChangeTracking, Holders, KeptImages, OnProgress, Room, SnapshotMethod, Source, VerbsByKind, Volume,
-    VolumeVerbs,
+    ChangeTracking, ForeignImages, Holders, KeptImages, OnProgress, Room, SnapshotMethod, Source,
+    VerbsByKind, Volume, VolumeVerbs,
 };
 
 /// What is needed to prepare the disks and other files of a VM.

@@ -36,6 +36,23 @@ pub struct CephPool {
     pub guest_auth: DiskAuth,
 }
 
+/// An RBD image that Dunlin has not made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignImage {
+    /// Its pool in Ceph.
+    pub pool: String,
+    /// Empty: none.
+    pub namespace: String,
+    name: String,
+}
+
+impl fmt::Display for ForeignImage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { pool, namespace, name } = self;
+        if namespace.is_empty() { write!(f, "{pool}/{name}") } else { write!(f, "{pool}/{namespace}/{name}") }
+    }
+}
+
 impl CephPool {
     fn default_namespace() -> String {
         "dunlin".to_owned()
@@ -58,6 +75,26 @@ impl CephPool {
     pub fn disk(&self, image: &str) -> NetworkDisk {
         let (pool, namespace) = (self.pool.clone(), self.namespace.clone());
         NetworkDisk::Rbd { monitors: self.servers(), pool, namespace, image: image.to_owned() }
+    }
+
+    /// Reads the name of any image in the same Ceph cluster, as `rbd` takes it. Without a pool it is in this one.
+    pub fn foreign_image(&self, text: &str) -> Result<ForeignImage, Invalid> {
+        let parts: Vec<&str> = text.trim().split('/').collect();
+        parts.iter().try_for_each(|part| validate_name("rbd_image", part))?;
+        let [pool, namespace, name] = match parts[..] {
+            [name] => [self.pool.as_str(), "", name],
+            [pool, name] => [pool, "", name],
+            [pool, namespace, name] => [pool, namespace, name],
+            _ => return Err(Invalid::new("rbd_image", "has too many parts", "[POOL/[NAMESPACE/]]IMAGE")),
+        }
+        .map(str::to_owned);
+        Ok(ForeignImage { pool, namespace, name })
+    }
+
+    /// Is this the namespace of its images? Monitors have many names, so they are not compared.
+    #[must_use]
+    pub fn has_namespace(&self, pool: &str, namespace: &str) -> bool {
+        self.pool == pool && self.namespace == namespace
     }
 
     /// Refuses invalid monitors, names and logins.
@@ -171,6 +208,20 @@ impl FromStr for CephPool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_foreign_image_is_named_as_by_rbd() {
+        let read =
+            |text| "a/vms".parse::<CephPool>().unwrap().foreign_image(text).map(|image| image.to_string());
+        for (text, full) in
+            [(" vm-1\n", "vms/vm-1"), ("old/vm-1", "old/vm-1"), ("old/pve/vm-1", "old/pve/vm-1")]
+        {
+            assert_eq!(read(text).unwrap(), full);
+        }
+        for text in ["", "--help", "vm-1@snap", "vms//vm-1", "a/b/c/d"] {
+            assert_eq!(read(text).unwrap_err().field, "rbd_image");
+        }
+    }
 
     #[test]
     fn spellings_of_an_address_are_equal() {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::bmc::PowerAction;
 use crate::maintenance::{Maintenance, MaintenanceProgress};
 use crate::recovery::Recovery;
-use crate::workflow::{Actor, ImageImport, NewClone, NewImage, NewTemplate, VolumeCopy};
+use crate::workflow::{Actor, ImageImport, NewClone, NewImage, NewTemplate, VolumeAdoption, VolumeCopy};
 use crate::{BackupId, ErrorCode, Kind, Level, Name, Resource, Shared, TaskId, Timestamp, bandwidth};
 
 /// One task.
@@ -165,6 +165,13 @@ pub enum Act {
     ImportImage(Shared<ImageImport>),
     /// Create a copy of the volume, with its data.
     CopyVolume(Shared<VolumeCopy>),
+    /// Move the image, or the images of the template, to another storage pool.
+    MoveImages {
+        /// Storage pool to move them to.
+        pool: Name,
+    },
+    /// Create a volume in the Ceph pool that builds on an existing RBD image, without copying that.
+    AdoptVolume(Shared<VolumeAdoption>),
     /// Drain hosts in waves, and have each run its maintenance program. The object is the cluster.
     Maintain(Shared<Maintenance>),
     /// Run the maintenance program of a drained host. Started by a maintenance.
@@ -208,6 +215,8 @@ impl Act {
             Self::CreateImage(_) => "create-image",
             Self::ImportImage(_) => "import-image",
             Self::CopyVolume(_) => "copy",
+            Self::MoveImages { .. } => "move-images",
+            Self::AdoptVolume(_) => "adopt-volume",
         }
     }
 
@@ -225,6 +234,8 @@ impl Act {
             Self::Reclaim => Level::BACKUP_DAMAGE,
             Self::CopyBackup { .. } => Level::BACKUP_COPIES,
             Self::RemoveLeftovers { .. } => Level::LEFTOVERS,
+            Self::MoveImages { .. } => Level::IMAGE_MOVES,
+            Self::AdoptVolume(_) => Level::ADOPTED_VOLUMES,
             Self::AdoptPool | Self::ForgetPool { .. } => Level::POOL_OWNERSHIP,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
@@ -250,6 +261,7 @@ impl Act {
             | Self::MaintenanceProgram => Kind::Host,
             Self::Maintain(_) => Kind::Cluster,
             Self::AdoptPool
+            | Self::AdoptVolume(_)
             | Self::ForgetPool { .. }
             | Self::RemoveLeftovers { .. }
             | Self::CopyBackup { .. }
@@ -278,6 +290,8 @@ impl Act {
                 | Self::CreateImage(_)
                 | Self::ImportImage(_)
                 | Self::CopyVolume(_)
+                | Self::MoveImages { .. }
+                | Self::AdoptVolume(_)
         )
     }
 

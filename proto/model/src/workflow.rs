@@ -149,6 +149,19 @@ pub struct VolumeCopy {
     pub project: Option<Name>,
 }
 
+/// A volume that builds on an RBD image which Dunlin has not made.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VolumeAdoption {
+    /// Name of the volume.
+    pub name: Name,
+    /// The image, as `POOL/IMAGE` or `POOL/NAMESPACE/IMAGE`. A name alone means an image of the same Ceph pool, outside all namespaces.
+    pub rbd_image: String,
+    /// Project of the volume. None: the default project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<Name>,
+}
+
 /// The name of the image that all clones of a disk in a snapshot share in a storage pool. The command line of release 0.3 uses it too.
 pub fn shared_image_name(vm: &Name, from: &ClonedFrom, pool: Option<&Name>) -> Result<Name, Invalid> {
     let pool = pool.map(Name::as_str).unwrap_or_default();

@@ -36,6 +36,8 @@ oneofs!(Act in act {
     CreateImage "create_image" (new),
     ImportImage "import_image" (new),
     CopyVolume "copy_volume" (new),
+    MoveImages "move_images" { pool } as MoveImages,
+    AdoptVolume "adopt_volume" (new),
     Maintain "maintain" (request),
     MaintenanceProgram "maintenance_program",
 });

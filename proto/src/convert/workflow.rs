@@ -16,4 +16,6 @@ records!(ImageImport { name, url, sha256, format, arch, pool, labels });
 
 records!(VolumeCopy { name, pool, host, project });
 
+records!(VolumeAdoption { name, rbd_image, project });
+
 records!(Actor { name, user, roles, project });

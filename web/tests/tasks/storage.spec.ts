@@ -59,6 +59,8 @@ test("pools in Ceph and on a SAN are added and edited", async ({ page }) => {
   await submit(page, { "QEMU user": "qemu" });
   await complete(page, ["Actions for rbd", "Edit pool"], { "QEMU key": "R0hJ", "Warn at, % used": "70" });
   expect(json("pool show rbd").spec).toMatchObject({ alarm_percent: 70, ceph: { auth: { user: "agent" } } });
+  await complete(page, ["Actions for rbd", "Adopt an RBD image"], { "RBD image": "vm-1", "Name of the volume": "old" });
+  await expect.poll(() => lastTask().status.message).toContain("no online host has storage pool rbd");
   await link(page, "rbd").click();
   await expect(page.getByText("Ceph vms/dunlin")).toBeVisible();
   await review(page, "Ceph pool");

@@ -7,7 +7,7 @@ use dunlin_client::idempotency_key;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::volume::{Volume, VolumeSpec};
-use dunlin_model::workflow::VolumeCopy;
+use dunlin_model::workflow::{VolumeAdoption, VolumeCopy};
 use dunlin_model::{Invalid, Kind, Labels, Level, Name, Object};
 use dunlin_proto::v1;
 use serde_json::json;
@@ -265,6 +265,15 @@ async fn copy(session: &Session, name: &str, copy: VolumeCopy) -> Result<(), Fai
     let uid = original.metadata.uid.to_string();
     let project = copy.project.clone().unwrap_or(original.spec.project);
     workflow::run(session, (Kind::Volume, &uid), Act::CopyVolume(copy.into()), "no copy was made").await?;
+    output::done(session.format, "created", &session.fleet.get_in(&project, Kind::Volume, &called).await?)
+}
+
+async fn adopt(session: &Session, pool: &Name, new: VolumeAdoption) -> Result<(), Failure> {
+    session.fleet.refuse_newer(Level::ADOPTED_VOLUMES).await?;
+    let (called, project) =
+        (format!("{pool}/{}", new.name), new.project.clone().unwrap_or_else(default_project));
+    workflow::run(session, (Kind::Pool, pool.as_str()), Act::AdoptVolume(new.into()), "no volume was made")
+        .await?;
     output::done(session.format, "created", &session.fleet.get_in(&project, Kind::Volume, &called).await?)
 }
 

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use dunlin_model::backup_files::BackupFilesOrder;
+use dunlin_model::ceph::ForeignImage;
 use dunlin_model::cluster_backup::ClusterBackupOrder;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;

@@ -77,6 +77,7 @@ impl AgentConnection {
     /// Has the agent open a tunnel to this controller, for what `order` says.
     pub(super) async fn dial_back(&self, host: &str, order: v1::OpenTunnel) -> Result<Dialled, Fault> {
         let uses_storage = order.pool_image.is_some()
+            || order.foreign_image.is_some()
             || order.snapshot_disk.is_some()
             || order.volume_download.is_some()
             || order.volume_upload.is_some();

@@ -10,10 +10,8 @@ use super::connection::{AgentConnection, listen};
 use super::snapshot_disks::said_by;
 use super::volumes::send;
 
-/// Has a host check that the storage pool of an image has its data. Returns the size of the disk in the image, bytes.
-pub(super) async fn check(agent: &AgentConnection, host: &str, image: &ImageSpec) -> Result<u64, Fault> {
-    let order =
-        v1::OpenTunnel { pool_image: Some(Box::new(image.clone().into())), ..v1::OpenTunnel::default() };
+/// Has a host check that storage has the image that `order` describes. Returns the size of the disk in the image, bytes.
+pub(super) async fn check(agent: &AgentConnection, host: &str, order: v1::OpenTunnel) -> Result<u64, Fault> {
     let dialled = agent.dial_back(host, order).await.map_err(|fault| said_by(host, fault))?;
     // The answer is complete.
     drop(listen(dialled.to_agent));

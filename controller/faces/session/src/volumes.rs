@@ -1,6 +1,7 @@
 //! Reads volumes from the hosts that have their pools, and sends uploads to them. Nothing is stored here: a piece is read when the one
 //! before it was passed on.
 
+use dunlin_model::ceph::ForeignImage;
 use dunlin_model::recovery::VolumeRecord;
 use dunlin_model::volume::Volume;
 use dunlin_model::{ErrorCode, Fault};
@@ -46,6 +47,18 @@ pub(super) async fn copy(
     over: &CancellationToken,
 ) -> Result<UploadParts, Fault> {
     let order = v1::VolumeUploadOrder { original: Some(download_order(original)), ..upload_order(copy) };
+    let order = v1::OpenTunnel { volume_upload: Some(order), ..v1::OpenTunnel::default() };
+    send(agent, host, order, (Box::pin(stream::empty()), over)).await
+}
+
+/// Has a host make a volume that builds on an RBD image. Ends when the token is cancelled.
+pub(super) async fn adopt(
+    agent: &AgentConnection,
+    host: &str,
+    (image, volume): (&ForeignImage, &Volume),
+    over: &CancellationToken,
+) -> Result<UploadParts, Fault> {
+    let order = v1::VolumeUploadOrder { foreign_image: Some(image.to_string()), ..upload_order(volume) };
     let order = v1::OpenTunnel { volume_upload: Some(order), ..v1::OpenTunnel::default() };
     send(agent, host, order, (Box::pin(stream::empty()), over)).await
 }

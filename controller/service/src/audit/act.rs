@@ -179,6 +179,8 @@ fn task(act: &Act) -> Description {
         // The query of a URL may have a secret.
         Act::ImportImage(import) => format!("from {}", import.url.split('?').next().unwrap_or_default()),
         Act::CopyVolume(copy) => format!("as volume {}", copy.name),
+        Act::MoveImages { pool } => format!("to pool {pool}"),
+        Act::AdoptVolume(new) => format!("{} as volume {}", new.rbd_image, new.name),
         Act::Maintain(request) if request.hosts.is_empty() => {
             format!("hosts matching {:?}", request.selector)
         }

@@ -13,6 +13,7 @@ mod import;
 mod steps;
 pub(super) mod template;
 mod volume;
+mod volume_adoption;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,6 +63,8 @@ pub(super) async fn rehearse(
         Act::CreateImage(new) => image::rehearse(&rehearsal, &rehearsal.vm(name)?, new).await,
         Act::ImportImage(new) => import::rehearse(&rehearsal, (*kind, name), new).await,
         Act::CopyVolume(new) => volume::rehearse(&rehearsal, name, new).await,
+        Act::MoveImages { pool } => image_move::rehearse(&rehearsal, (*kind, name), pool),
+        Act::AdoptVolume(new) => volume_adoption::rehearse(&rehearsal, name, new).await,
         _ => Ok(()),
     }
 }
@@ -136,6 +139,8 @@ async fn attempt(steps: &Steps) -> Result<String, Stop> {
             Act::CreateImage(new) => Box::pin(image::run(steps, new)).await?,
             Act::ImportImage(new) => Box::pin(import::run(steps, new)).await?,
             Act::CopyVolume(new) => Box::pin(volume::run(steps, new)).await?,
+            Act::MoveImages { pool } => Box::pin(image_move::run(steps, pool)).await?,
+            Act::AdoptVolume(new) => Box::pin(volume_adoption::run(steps, new)).await?,
             _ => {}
         }
     }
@@ -145,6 +150,8 @@ async fn attempt(steps: &Steps) -> Result<String, Stop> {
         Act::CreateImage(new) => format!("image {} was created", new.name),
         Act::ImportImage(new) => format!("image {} was imported", new.name),
         Act::CopyVolume(new) => format!("volume {} was created", new.name),
+        Act::MoveImages { pool } => format!("{} is in pool {pool}", steps.task.spec.name),
+        Act::AdoptVolume(new) => format!("volume {} was created", new.name),
         _ => String::new(),
     })
 }

@@ -5,6 +5,7 @@ use std::pin::Pin;
 
 use async_trait::async_trait;
 use dunlin_model::backup_files::{BackupFilesOrder, BackupFilesPart};
+use dunlin_model::ceph::ForeignImage;
 use dunlin_model::cluster_backup::ClusterBackupOrder;
 use dunlin_model::console::{ConsoleMode, LogPlace};
 use dunlin_model::desired::SnapshotOrder;

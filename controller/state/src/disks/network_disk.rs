@@ -8,7 +8,7 @@ use dunlin_model::pool::Pool;
 use dunlin_model::snapshot::Snapshot;
 use dunlin_model::vm::{Disk, NetworkDisk, Vm, VmSpec};
 use dunlin_model::volume::Volume;
-use dunlin_model::{Invalid, VmId};
+use dunlin_model::{Invalid, Level, VmId, VolumeId};
 
 use super::volume::then;
 use crate::{Lookup, Rejected, State};
@@ -21,6 +21,12 @@ pub(crate) fn refuse_taken(state: &State, own: VmId, spec: &VmSpec) -> Result<()
         return Ok(());
     }
     for (index, disk) in &ours {
+        let is_new =
+            || !state.vm(own).is_some_and(|vm| disks_of(state, vm).any(|had| had.source == disk.source));
+        if is_in_ceph_pool(state, disk) && is_new() {
+            let (field, problem) = (format!("spec.disks[{index}].source.url"), "is a disk in a storage pool");
+            return Err(Invalid::new(field, problem, "another image, or source.volume").into());
+        }
         if let Some(volume) = disk.network().and_then(|disk| as_volume(state, disk)) {
             let problem = match volume.spec.project == spec.project {
                 true => format!("is volume {}", volume.metadata.name),
@@ -54,6 +60,19 @@ pub(crate) fn refuse_taken(state: &State, own: VmId, spec: &VmSpec) -> Result<()
 /// Finds the others that have this disk, if it is on the network.
 pub(crate) fn lookup(disk: &Disk) -> Option<Lookup> {
     Some(Lookup::Url(Fnv::of(disk.network()?.to_string().as_bytes())))
+}
+
+/// Would a guest write to the RBD image of an existing VM or volume?
+fn is_in_ceph_pool(state: &State, disk: &Disk) -> bool {
+    let Some(NetworkDisk::Rbd { pool, namespace, image, .. }) = disk.network() else { return false };
+    let owner = image.split_once('.').and_then(|(owner, _)| owner.parse().ok());
+    state.level() >= Level::ADOPTED_VOLUMES
+        && !disk.read_only
+        && owner.is_some_and(|uid| state.vm(VmId(uid)).is_some() || state.volume(VolumeId(uid)).is_some())
+        && state
+            .pools()
+            .filter_map(|pool| pool.spec.ceph.as_ref())
+            .any(|ceph| ceph.has_namespace(pool, namespace))
 }
 
 /// The volume that is the same LUN as a disk which is named by its URL.

@@ -418,6 +418,15 @@ impl State {
                 let more = vec![Need { verb: Verb::Update, kind: Kind::Vm, scope }];
                 Asked { more, ..Asked::about(Verb::Update, self, Kind::Volume, spec.uid) }
             }
+            // Where images lie is a matter of the whole cluster: a move changes what they count for, whatever the quotas say.
+            Act::MoveImages { .. } => {
+                let more = vec![Need { verb: Verb::Update, kind: Kind::Pool, scope: Scope::Fleet }];
+                Asked { more, ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
+            }
+            // The image may be anybody's.
+            Act::AdoptVolume(_) => {
+                Asked { more: vec![OPERATE_HOSTS], ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
+            }
             _ => Asked::about(Verb::Update, self, Kind::Vm, spec.uid),
         }
     }

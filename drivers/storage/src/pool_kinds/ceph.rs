@@ -5,6 +5,7 @@ pub(super) mod blocklist;
 mod change_logs;
 pub mod client;
 pub mod daemons;
+mod foreign;
 mod images;
 pub(super) mod metadata;
 mod status;

@@ -107,6 +107,18 @@ impl Destination {
         self.publish(draft).await.map(|()| size_bytes)
     }
 
+    /// Creates the volume on an image that Dunlin has not made, without copying that.
+    pub async fn adopt(&self, image: &str, size_bytes: u64) -> Result<(), VolumeError> {
+        let foreign = self.pool.foreign_images().ok_or(VolumeError::Unsupported("adopt"))?;
+        let volume = self.pool.draft(&self.volume, self.writer).await?;
+        let draft = Draft { volume, unpublished: Some(Arc::clone(&self.pool)) };
+        foreign.adopt(image, &draft.volume).await.map_err(|e| self.volume.io_error(e))?;
+        if self.pool.size_bytes(&draft.volume).await?.is_some_and(|has| has < size_bytes) {
+            self.pool.grow(&draft.volume, size_bytes).await?;
+        }
+        self.publish(draft).await
+    }
+
     /// Creates the volume with zeros.
     pub async fn write_empty(&self, size_bytes: u64) -> Result<(), VolumeError> {
         self.publish(self.draft(size_bytes).await?).await

@@ -152,6 +152,11 @@ pub trait VolumeVerbs: std::fmt::Debug + Send + Sync {
         None
     }
 
+    /// Set if a volume can build on what others keep in the same storage.
+    fn foreign_images(&self) -> Option<&dyn ForeignImages> {
+        None
+    }
+
     /// Set if the storage tracks changes itself.
     fn change_tracking(&self) -> Option<&dyn ChangeTracking> {
         None
@@ -226,6 +231,16 @@ pub trait KeptImages: Send + Sync {
 
     /// Removes the images that the cluster has not needed for a while, and on which no disk builds. Returns their number.
     async fn sweep(&self, order: &PoolOrder, known: &Known) -> io::Result<usize>;
+}
+
+/// The images that Dunlin has not made, by the names that the storage's own tools have for them.
+#[async_trait]
+pub trait ForeignImages: Send + Sync {
+    /// The size of an image, bytes. Fails if no volume can build on it now.
+    async fn check(&self, image: &str) -> io::Result<u64>;
+
+    /// Writes a draft that builds on the image as it is now. Fails unless guests can read that.
+    async fn adopt(&self, image: &str, draft: &Volume) -> io::Result<()>;
 }
 
 /// Change logs of a storage that can compare two snapshots: the snapshot of a backup stays, as the beginning of the next log.

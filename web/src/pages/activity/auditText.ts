@@ -9,6 +9,7 @@ type Line = Schema["AuditLine"];
 const PHRASES: Record<string, string> = {
   adopt: "adopt @",
   "adopt-pool": "take over @",
+  "adopt-volume": "adopt # in @",
   approve: "approve @",
   audit: "read the audit log",
   authenticate: "access @",

@@ -1,4 +1,4 @@
-import { ArchiveRestore, CalendarClock, Database, Eraser, Flag, LogOut, Pencil, Plus, Unlink } from "lucide-react";
+import { ArchiveRestore, CalendarClock, Database, Eraser, Flag, Import, LogOut, Pencil, Plus, Unlink } from "lucide-react";
 import { type ReactNode } from "react";
 import { useCan, type Can } from "../../api/account";
 import { startTask } from "../../api/objects";
@@ -14,6 +14,7 @@ import type { Action, Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import { notify, perform } from "../../ui/Toasts";
+import { AdoptVolume } from "./AdoptVolume";
 import { RemoveLeftover } from "./Leftovers";
 import { locationOf, stateOfPool, supports } from "./pool";
 import { AddPool, DrainPool, EditPool } from "./poolForms";
@@ -39,6 +40,7 @@ const contentActions = (pool: Pool, { name } = pool.metadata): Actions => [
   ...(pool.spec.follow ? verificationActions(pool) : []),
   supports(pool, "drain") && dialogAction("Drain", LogOut, <DrainPool name={name} />),
   supports(pool, "recovery") && dialogAction("Recover VMs", ArchiveRestore, <Recover name={name} />),
+  !!pool.spec.ceph && !pool.spec.follow && dialogAction("Adopt an RBD image", Import, <AdoptVolume pool={name} />),
   !!pool.status.leftovers?.length && dialogAction("Remove leftovers", Eraser, <RemoveLeftover pool={pool} />),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dunlin_model::ceph::ForeignImage;
 use dunlin_model::host::Host;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::pool::Pool;
@@ -57,4 +58,16 @@ pub(in crate::calls) async fn fill(
     let (host, over) = (host_for(&node.replica.read(), original, &copy.spec)?, CancellationToken::new());
     let parts = node.sessions.agent(&host)?.copy_volume(&host.1, original, copy, &over).await?;
     Ok(upload::settled(node, copy.metadata.uid, parts, over))
+}
+
+/// The same for a volume that is to build on an RBD image.
+pub(in crate::calls) async fn adopt(
+    node: &Arc<Node>,
+    host: &(HostId, String),
+    image: &ForeignImage,
+    volume: &Volume,
+) -> Result<UploadParts, Fault> {
+    let over = CancellationToken::new();
+    let parts = node.sessions.agent(host)?.adopt_volume(&host.1, image, volume, &over).await?;
+    Ok(upload::settled(node, volume.metadata.uid, parts, over))
 }

@@ -15,7 +15,7 @@ use super::steps::{Rehearsal, Steps, Stop, interrupted, new_object};
 use crate::calls::reads;
 use crate::calls::volume_content::copy;
 use crate::calls::writes::Ask;
-use crate::hosts::UploadPart;
+use crate::hosts::{UploadPart, UploadParts};
 use crate::mint;
 
 /// A volume whose file does not exist yet has nothing to copy: its copy is made from the same image, or empty.
@@ -47,13 +47,19 @@ fn creation(original: &Volume, new: &VolumeCopy, spec: VolumeSpec) -> Ask {
     Ask::Create(Object::Volume(new_object(metadata, spec)))
 }
 
-fn source_of(task: &Task) -> String {
-    format!("volume {}, copied by task {}", task.spec.name, task.metadata.name)
+/// Where the data of the volume come from that a task creates. None: it creates none.
+pub(super) fn source_of(task: &Task) -> Option<String> {
+    let name = &task.metadata.name;
+    match &task.spec.act {
+        Act::CopyVolume(_) => Some(format!("volume {}, copied by task {name}", task.spec.name)),
+        Act::AdoptVolume(new) => Some(format!("RBD image {}, adopted by task {name}", new.rbd_image.trim())),
+        _ => None,
+    }
 }
 
 /// The volume that a task has created to fill it.
 pub(super) fn made_by<'a>(state: &'a State, task: &Task) -> Option<&'a Volume> {
-    let source = matches!(task.spec.act, Act::CopyVolume(_)).then(|| source_of(task))?;
+    let source = source_of(task)?;
     state.volumes().find(|volume| volume.spec.upload.as_ref().is_some_and(|upload| upload.source == source))
 }
 
@@ -83,13 +89,18 @@ pub(super) async fn run(steps: &Steps, new: &VolumeCopy) -> Result<(), Stop> {
     };
     if own().is_none() {
         let creation =
-            creation(&original, new, spec_of(&original, new, has_data.then(|| source_of(&steps.task))));
+            creation(&original, new, spec_of(&original, new, source_of(&steps.task).filter(|_| has_data)));
         if !has_data {
             return steps.commit_result(creation).await;
         }
         steps.write(&steps.caller, mint::secret(), creation).await?;
     }
-    let mut parts = copy::fill(&steps.node, &original, &own().ok_or_else(|| gone(&new.name))?).await?;
+    let parts = copy::fill(&steps.node, &original, &own().ok_or_else(|| gone(&new.name))?).await?;
+    until_filled(steps, parts).await
+}
+
+/// Reports the progress of the host that makes a volume.
+pub(super) async fn until_filled(steps: &Steps, mut parts: UploadParts) -> Result<(), Stop> {
     let filled = async {
         let mut report_at = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-"""Reads and removes RBD images. Unlike the program rbd, this works in a namespace of a full pool.
+"""Works on RBD images. Unlike the program rbd, this works in a namespace of a full pool, and can stay connected.
 
 Arguments: USER POOL NAMESPACE VERB [IMAGE]. It prints JSON. Monitors and key are in CEPH_ARGS.
 """
@@ -58,6 +58,11 @@ def clients(pool: Any, name: str) -> list[dict[str, Any]]:
 
     pool.aio_notify(header, responded, timeout_ms=NOTIFY_TIMEOUT_MS).wait_for_complete_and_cb()
     return [{"address": addresses.get(one, ""), "has_lock": f"client.{one}" in lockers} for one in alive]
+
+
+def remove_snapshot(pool: Any, name: str, snapshot: str) -> None:
+    with rbd.Image(pool, name) as image:
+        image.remove_snap(snapshot)
 
 
 def remove(pool: Any, name: str) -> None:

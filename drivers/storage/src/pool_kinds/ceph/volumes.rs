@@ -23,8 +23,8 @@ use uuid::Uuid;
 use super::client::{Client, Request, unless};
 use crate::pools::{Pools, ceph_path};
 use crate::volumes::{
-    ChangeTracking, Holders, KeptImages, OnProgress, SnapshotMethod, Source, Volume, VolumeError,
-    VolumeVerbs, convert, standalone,
+    ChangeTracking, ForeignImages, Holders, KeptImages, OnProgress, SnapshotMethod, Source, Volume,
+    VolumeError, VolumeVerbs, convert, standalone,
 };
 use crate::{DirLock, durable};
 
