@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::image::Image;
 use dunlin_model::template::Template;
-use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Revision};
+use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Revision};
 use dunlin_proto::v1::object::Choice;
 use dunlin_proto::{OrFault as _, v1};
 use dunlin_storage::images::{Download, ImageServers};
@@ -93,6 +93,7 @@ fn read(revision: Revision, images: Vec<Choice>, templates: Vec<Choice>) -> Resu
 /// Those of these UIDs that the leader does not know.
 pub(crate) async fn unknown_owners(
     controllers: &Controllers,
+    pool: &Name,
     owners: &BTreeSet<Uuid>,
 ) -> Result<BTreeSet<Uuid>, Fault> {
     let leader =
@@ -100,8 +101,8 @@ pub(crate) async fn unknown_owners(
     let request = v1::Owners { uids: owners.iter().map(Uuid::to_string).collect() };
     let uids = match v1::agent_gate_client::AgentGateClient::new(leader).find_leftovers(request).await {
         // A leader of an earlier release.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Vec::new(),
-        response => response.or_fault()?.into_inner().uids,
+        Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(None),
+        response => response.or_fault()?.into_inner(),
     };
     Ok(uids.iter().filter_map(|uid| uid.parse().ok()).collect())
 }

@@ -64,12 +64,50 @@ fn real_qemu_a_vm_on_ceph() -> anyhow::Result<()> {
     let kept = ceph.admin(&format!("rbd snap list --format json vms/dunlin/{uid}.vda+linked"))?;
     ensure!(serde_json::from_str::<Vec<Value>>(&kept)?.len() == 1, "{kept}");
 
+    let disk = &fleet.json(&["vm", "disks", "web"])?[0];
+    ensure!(
+        disk["size_mib"] == 64 && (1..64).contains(&disk["used_mib"].as_u64().context("no usage")?),
+        "{disk}"
+    );
+
     fleet.line("vm restore web --backup latest --as copy")?;
     fleet.line("snapshot create copy made --wait")?;
     has_records(&ceph, &fleet, "copy", written)?;
     fleet.line("vm delete web --wait")?;
     fleet.line("vm delete copy --wait")?;
-    only_images_are_left(&ceph)
+    only_images_are_left(&ceph)?;
+    an_image_is_adopted(&ceph, &fleet)
+}
+
+/// As the manual has it for a disk of Proxmox VE. The image stays as it was.
+fn an_image_is_adopted(ceph: &Ceph, fleet: &Fleet) -> anyhow::Result<()> {
+    let refuses = |line: &str, text: &str| {
+        let refused = format!("{:#}", fleet.line(line).err().context("it has succeeded")?);
+        ensure!(refused.contains(text), "{refused}");
+        Ok(())
+    };
+    ceph.admin(
+        "rbd create --size 16 vms/vm-100-disk-0; qemu-io -f raw -c 'write -P 7 0 8M' rbd:vms/vm-100-disk-0",
+    )?;
+    let adopt = "volume adopt data --pool ceph --rbd-image";
+    refuses(&format!("{adopt} none"), "vms/none does not exist")?;
+    refuses(&format!("{adopt} vms/dunlin/any"), "belongs to pool ceph")?;
+    refuses(&format!("{adopt} vm-100-disk-0"), r#"add `profile rbd-read-only pool=vms namespace=""`"#)?;
+    ceph.admin(
+        r#"ceph auth caps client.dunlin-qemu mon 'profile rbd' \
+            osd 'profile rbd pool=vms namespace=dunlin, profile rbd-read-only pool=vms namespace=""'"#,
+    )?;
+    fleet.line(&format!("{adopt} vm-100-disk-0"))?;
+    assert_eq!(fleet.json(&["volume", "usage", "data"])?, json!({"size_bytes": 16 << 20, "used_bytes": 0}));
+    fleet.line("vm create heir --memory 32 --disk volume=data --start --wait")?;
+    fleet.line("vm delete heir --wait")?;
+    let uid = fleet.json(&["volume", "show", "data"])?["metadata"]["uid"].take();
+    let volume = format!("vms/dunlin/{}.volume", uid.as_str().context("no uid")?);
+    ceph.admin(&format!("qemu-io -f raw -c 'read -P 7 0 8M' -c 'write -P 8 0 1M' rbd:{volume}"))?;
+    fleet.line("volume delete data")?;
+    only_images_are_left(ceph)?;
+    ceph.admin("qemu-io -f raw -c 'read -P 7 0 8M' rbd:vms/vm-100-disk-0; rbd remove vms/vm-100-disk-0")
+        .map(drop)
 }
 
 mod long {

@@ -1,15 +1,20 @@
-//! Tells the leader whether this host has a file, and which files are in the directory of a pool.
+//! Tells the leader whether this host has a file, how much space a disk takes, and which files are in the directory of a pool.
 
 use std::sync::Arc;
 
 use dunlin_model::pool_files::PoolFilesRequest;
-use dunlin_proto::v1;
 use dunlin_proto::v1::from_agent::Message as Up;
+use dunlin_proto::{read, v1};
 use dunlin_storage::durable;
 use dunlin_storage::pools::loose_files;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::host::Host;
+
+/// Disks that are measured at a time. Anybody who sees a VM can ask, and in block storage each takes programs.
+const MEASUREMENTS_MAX: usize = 16;
+
+static MEASUREMENTS: Semaphore = Semaphore::const_new(MEASUREMENTS_MAX);
 
 /// Responds beside the session, because the file may be on a share that does not answer.
 pub(super) fn measure(
@@ -24,6 +29,30 @@ pub(super) fn measure(
         if let Some(outgoing) = outgoing.upgrade() {
             let message = Some(Up::FileMeasured(v1::FileMeasured { id, size_bytes }));
             // Without a response the file counts as missing.
+            let _ = outgoing.send(v1::FromAgent { message }).await;
+        }
+    });
+}
+
+pub(super) fn measure_disk(
+    host: &Arc<Host>,
+    v1::MeasureDisk { id, disk }: v1::MeasureDisk,
+    outgoing: &mpsc::Sender<v1::FromAgent>,
+) {
+    let (own, outgoing) = (Arc::clone(host), outgoing.downgrade());
+    host.spawn(async move {
+        let measured = async {
+            let _permit = MEASUREMENTS
+                .try_acquire()
+                .map_err(|_| "its host is busy measuring other disks".to_owned())?;
+            let disk = read(disk, "disk").map_err(|e| e.to_string())?;
+            own.volumes.space(&own.pools, &disk).await.map_err(|e| e.to_string())
+        };
+        let (space, error) =
+            measured.await.map_or_else(|error| (None, error), |space| (Some(space.into()), String::new()));
+        if let Some(outgoing) = outgoing.upgrade() {
+            let message = Some(Up::DiskMeasured(v1::DiskMeasured { id, space, error }));
+            // The leader notices the end of the session.
             let _ = outgoing.send(v1::FromAgent { message }).await;
         }
     });

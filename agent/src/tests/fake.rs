@@ -311,6 +311,7 @@ impl Fake {
                 | Up::Probed(_)
                 | Up::Inspected(_)
                 | Up::PoolListed(_)
+                | Up::DiskMeasured(_)
                 | Up::FileMeasured(_) => {}
                 Up::Pong(pong) => heard.pongs = pong.nonce,
                 Up::Capabilities(capabilities) => {

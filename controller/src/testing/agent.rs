@@ -205,6 +205,7 @@ impl FakeAgent {
                 | to_agent::Message::Probe(_)
                 | to_agent::Message::Inspect(_)
                 | to_agent::Message::ListPool(_)
+                | to_agent::Message::MeasureDisk(_)
                 | to_agent::Message::MeasureFile(_)
                 | to_agent::Message::CheckStop(_)
                 | to_agent::Message::Witness(_) => {}

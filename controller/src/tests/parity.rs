@@ -85,6 +85,7 @@ const SAME: &[(&str, &[&str])] = &[
     ("Identities/ShowAuthorities", &["list_authorities"]),
     ("Identities/WhoAmI", &["get_account"]),
     ("Monitor/GetLoadHistory", &["get_KIND_load_history"]),
+    ("Monitor/GetDiskUsage", &["get_vm_disk_usage", "get_volume_disk_usage"]),
     ("Monitor/InspectHost", &["get_host_disks", "get_host_interfaces", "get_host_log", "get_host_journal"]),
     ("Monitor/ListLoad", &["list_KIND_load"]),
     ("Operator/Acknowledge", &["acknowledge_warning"]),

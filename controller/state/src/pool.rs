@@ -286,7 +286,7 @@ pub(crate) fn refuse_away(state: &State, pool: &Name, host: &Host) -> Result<(),
 }
 
 /// What a host reports about the pool. Reports about a deleted pool of the same name do not count.
-fn seen_by<'a>(host: &'a Host, pool: &Pool) -> Option<&'a HostPool> {
+pub(crate) fn seen_by<'a>(host: &'a Host, pool: &Pool) -> Option<&'a HostPool> {
     let seen = host.status.capabilities.pools.get(&pool.metadata.name);
     seen.filter(|seen| seen.uid == pool.metadata.uid)
 }

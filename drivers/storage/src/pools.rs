@@ -9,7 +9,7 @@ pub mod loose_files;
 pub mod metadata;
 pub mod pool_record;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

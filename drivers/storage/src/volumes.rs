@@ -28,6 +28,7 @@ pub mod pooled;
 mod provision;
 mod restored;
 mod seed;
+mod space;
 mod transfer;
 mod verbs;
 

@@ -356,6 +356,14 @@ impl Level {
     pub const BACKUP_COPIES: Self = Self(6);
     /// Data in a storage pool that no object owns is reported, and can be removed.
     pub const LEFTOVERS: Self = Self(6);
+    /// Highly available VMs leave a host that has lost its paths to a SAN, once it is preempted there.
+    pub const PREEMPTIONS: Self = Self(6);
+    /// Images and templates move to another storage pool.
+    pub const IMAGE_MOVES: Self = Self(6);
+    /// An RBD image that Dunlin has not made can become a volume.
+    pub const ADOPTED_VOLUMES: Self = Self(6);
+    /// Hosts measure the space that a disk takes.
+    pub const DISK_USAGE: Self = Self(6);
 
     /// The message with which something that needs this level is refused in a cluster at `level`. None if `level` is high enough.
     #[must_use]

@@ -31,6 +31,7 @@ pub mod defaults;
 pub mod desired;
 pub mod device_slots;
 pub mod dice;
+pub mod disk_usage;
 pub mod document;
 pub mod event;
 pub mod fault;

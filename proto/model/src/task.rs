@@ -26,7 +26,7 @@ pub type Task = Resource<TaskId, TaskSpec, TaskStatus>;
 pub struct TaskSpec {
     /// What to do.
     pub act: Act,
-    /// Kind of the object: Vm, Host, Pool, Volume, Project or Cluster.
+    /// Kind of the object: Vm, Host, Pool, Volume, Image, Template, Project or Cluster.
     pub kind: Kind,
     /// UID of the object.
     pub uid: Uuid,

@@ -2,6 +2,7 @@
 
 pub(super) mod confirmation;
 pub(super) mod crossing;
+pub(super) mod disk_usage;
 pub(super) mod document;
 pub(super) mod feature_level;
 pub(super) mod flags;

@@ -1,9 +1,11 @@
 //! Commands for volumes.
 
 pub mod content;
+mod usage;
 
 use clap::{Args, Subcommand};
 use dunlin_client::idempotency_key;
+use dunlin_model::project::default_project;
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::volume::{Volume, VolumeSpec};
@@ -48,6 +50,24 @@ pub enum VolumeVerb {
         /// Project for the copy [default: same as the source volume]
         #[arg(long)]
         project: Option<Name>,
+    },
+    /// Create a volume from an existing RBD image, without copying it
+    Adopt {
+        name: Name,
+        /// Storage pool in Ceph for the volume
+        #[arg(long)]
+        pool: Name,
+        /// The image, as IMAGE, POOL/IMAGE or POOL/NAMESPACE/IMAGE; no guest may have it open
+        #[arg(long)]
+        rbd_image: String,
+        /// Project for the volume [default: default]
+        #[arg(long)]
+        project: Option<Name>,
+    },
+    /// Show the space that a volume takes in its storage
+    Usage {
+        /// Name of the volume, or POOL/NAME if the name is ambiguous
+        name: String,
     },
     /// List volumes and the VMs they are attached to
     #[command(visible_alias = "ls")]
@@ -237,6 +257,10 @@ pub async fn run(session: &Session, verb: VolumeVerb) -> Result<(), Failure> {
         VolumeVerb::Copy { name, new_name, pool, host, project } => {
             copy(session, &name, VolumeCopy { name: new_name, pool, host, project }).await
         }
+        VolumeVerb::Adopt { name, pool, rbd_image, project } => {
+            adopt(session, &pool, VolumeAdoption { name, rbd_image, project }).await
+        }
+        VolumeVerb::Usage { name } => usage::run(session, name).await,
         VolumeVerb::List(args) => listing::run(session, Kind::Volume, &args).await,
         VolumeVerb::Show { name } => objects::show(session, Kind::Volume, &name).await,
         VolumeVerb::Set(args) => {

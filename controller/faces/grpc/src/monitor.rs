@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use dunlin_model::Fault;
+use dunlin_model::disk_usage::DiskUsages;
 use dunlin_model::inspection::HostDetails;
 use dunlin_model::load::Loads;
 use dunlin_proto::v1::monitor_server::{Monitor, MonitorServer};
@@ -33,6 +34,14 @@ impl Monitoring {
             let call = admit(&self.0, &request, CALL_DEADLINE)?;
             let question = Question::InspectHost(request.into_inner().try_into().map_err(Fault::from)?);
             Ok(Response::new(ask::<HostDetails>(&self.0, &call, &question).await?.into()))
+        })
+    }
+
+    fn get_disk_usage(&self, request: Request<v1::DiskUsageRequest>) -> Answered<'_, v1::DiskUsages> {
+        Box::pin(async move {
+            let call = admit(&self.0, &request, CALL_DEADLINE)?;
+            let question = Question::DiskUsage(request.into_inner().try_into().map_err(Fault::from)?);
+            Ok(Response::new(ask::<DiskUsages>(&self.0, &call, &question).await?.into()))
         })
     }
 
@@ -67,6 +76,7 @@ impl Monitor for Monitoring {
     dunlin_proto::rpcs! {
         list_load(v1::LoadQuery) -> v1::Loads;
         inspect_host(v1::InspectHostRequest) -> v1::HostDetails;
+        get_disk_usage(v1::DiskUsageRequest) -> v1::DiskUsages;
         get_load_history(v1::LoadHistoryRequest) -> v1::LoadHistory;
         list_frames(v1::ListFramesRequest) -> v1::ListFramesResponse;
         get_frame(v1::FrameId) -> v1::Frame;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::backup_files::BackupFilesRequest;
+use dunlin_model::disk_usage::DiskUsages;
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::inspection::HostDetails;
@@ -154,6 +155,7 @@ impl Others for Peers {
                 answer!(advisor.apply_balance(asked), balanced)
             }
             Question::InspectHost(of) => answer!(monitor.inspect_host(of.into()), HostDetails::try_from),
+            Question::DiskUsage(of) => answer!(monitor.get_disk_usage(of.into()), DiskUsages::try_from),
             Question::ListLoad(query) => answer!(monitor.list_load(query.into()), Loads::try_from),
             Question::ListControllers => {
                 answer!(operator.list_controllers(v1::ListControllersRequest {}) => Controllers)

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
+use dunlin_model::disk_usage::{DiskUsageRequest, DiskUsages};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::inspection::{HostDetails, HostPart, InspectHostRequest};
 use dunlin_model::maintenance::MaintenancePlan;
@@ -128,6 +129,13 @@ pub(super) fn inspect_host(rest: &Rest, incoming: Incoming, part: HostPart) -> S
         let lines = if is_log { incoming.number(&LOG_LINES)?.unwrap_or(0) } else { 0 };
         let question = Question::InspectHost(InspectHostRequest { host: incoming.name(), part, lines });
         Ok(json(StatusCode::OK, &answer::<HostDetails>(rest, incoming, question).await?))
+    })
+}
+
+pub(super) fn disk_usage(rest: &Rest, incoming: Incoming, kind: Kind) -> Served<'_> {
+    Box::pin(async move {
+        let question = Question::DiskUsage(DiskUsageRequest { kind, name: incoming.name() });
+        Ok(json(StatusCode::OK, &answer::<DiskUsages>(rest, incoming, question).await?))
     })
 }
 

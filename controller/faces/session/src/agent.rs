@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use dunlin_model::backup_files::BackupFilesOrder;
 use dunlin_model::ceph::ForeignImage;
 use dunlin_model::cluster_backup::ClusterBackupOrder;
+use dunlin_model::disk_usage::{DiskSpace, StoredDisk};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::ImageSpec;
@@ -12,7 +13,7 @@ use dunlin_model::network::{Flow, ProbeRequest, ProbeResponse};
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::volume::Volume;
 use dunlin_model::workflow::ImageImport;
-use dunlin_model::{ErrorCode, Fault, MigrationId, VmId};
+use dunlin_model::{ErrorCode, Fault, MigrationId, Name, VmId};
 use dunlin_proto::v1::to_agent::Message;
 use dunlin_proto::{Wire as _, v1};
 use dunlin_service::hosts::{
@@ -145,7 +146,8 @@ impl Agent for AgentConnection {
     }
 
     async fn check_image(&self, host: &str, image: &ImageSpec) -> Result<u64, Fault> {
-        pool_images::check(self, host, image).await
+        let pool_image = Some(Box::new(image.clone().into()));
+        pool_images::check(self, host, v1::OpenTunnel { pool_image, ..Default::default() }).await
     }
 
     async fn upload_image(
@@ -189,5 +191,35 @@ impl Agent for AgentConnection {
         over: &CancellationToken,
     ) -> Result<UploadParts, Fault> {
         volumes::copy(self, host, (original, copy), over).await
+    }
+
+    async fn copy_image(&self, host: &str, image: &ImageSpec, to: &Name) -> Result<DiskParts, Fault> {
+        let order = v1::ImageCopyOrder { image: Some(image.clone().into()), to: to.to_string() };
+        let order = v1::OpenTunnel { image_copy: Some(order), ..v1::OpenTunnel::default() };
+        snapshot_disks::read_copy(self, host, order).await
+    }
+
+    async fn check_foreign_image(&self, host: &str, pool: &Name, image: &ForeignImage) -> Result<u64, Fault> {
+        let order = v1::ForeignImageOrder { pool: pool.to_string(), image: image.to_string() };
+        pool_images::check(self, host, v1::OpenTunnel { foreign_image: Some(order), ..Default::default() })
+            .await
+    }
+
+    async fn adopt_volume(
+        &self,
+        host: &str,
+        image: &ForeignImage,
+        volume: &Volume,
+        over: &CancellationToken,
+    ) -> Result<UploadParts, Fault> {
+        volumes::adopt(self, host, (image, volume), over).await
+    }
+
+    async fn measure_disk(&self, host: &str, disk: StoredDisk) -> Result<DiskSpace, Fault> {
+        let (id, response) = self.disks.expect();
+        if !self.say(Message::MeasureDisk(v1::MeasureDisk { id, disk: Some(disk.into()) })) {
+            return Err(not_connected(host));
+        }
+        Ok(response.await.map_err(|_| not_connected(host))??.try_into()?)
     }
 }

@@ -44,6 +44,7 @@ pub(super) struct AgentConnection {
     pub(super) stop_checks: Requests<()>,
     pub(super) probes: Requests<v1::ProbeResponse>,
     pub(super) files: Requests<Option<u64>>,
+    pub(super) disks: Requests<v1::DiskSpace>,
     pub(super) pool_files: Requests<v1::PoolFiles>,
     pub(super) inspections: Requests<v1::HostDetails>,
 }
@@ -56,6 +57,7 @@ impl AgentConnection {
             witnesses: Requests::default(),
             stop_checks: Requests::default(),
             probes: Requests::default(),
+            disks: Requests::default(),
             files: Requests::default(),
             pool_files: Requests::default(),
             inspections: Requests::default(),

@@ -69,6 +69,7 @@ const fn word(message: Option<&from_agent::Message>) -> &'static str {
         Some(from_agent::Message::Probed(_)) => "probed",
         Some(from_agent::Message::Inspected(_)) => "inspected",
         Some(from_agent::Message::FileMeasured(_)) => "file_measured",
+        Some(from_agent::Message::DiskMeasured(_)) => "disk_measured",
         Some(from_agent::Message::PoolListed(_)) => "pool_listed",
         None => "unknown",
     }

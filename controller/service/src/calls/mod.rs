@@ -26,6 +26,7 @@ pub mod consoles;
 mod credentials;
 pub mod defaults;
 pub mod diagnosis;
+mod disk_usage;
 pub mod each;
 mod founding;
 pub mod guests;

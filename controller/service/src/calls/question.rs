@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use dunlin_model::Fault;
 use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
+use dunlin_model::disk_usage::{DiskUsageRequest, DiskUsages};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::inspection::{HostDetails, InspectHostRequest};
 use dunlin_model::load::{LoadQuery, Loads};
@@ -22,6 +23,7 @@ use super::accounts::{self, ApiTokenMade, LogIn, LogInByProvider, NewApiToken, S
 use super::adoption;
 use super::advice::{self, About, Balanced, Flavour, Wish};
 use super::certificates::{self, Authorities, Credentials, Joining, Revocation, Revoked};
+use super::disk_usage;
 use super::each::{self, Settled};
 use super::host_files::{self, FileQuery, FileSize};
 use super::inspection;
@@ -60,6 +62,7 @@ pub enum Question {
     FindHostFile(FileQuery),
     PoolFiles(PoolFilesRequest),
     InspectHost(InspectHostRequest),
+    DiskUsage(DiskUsageRequest),
     /// With its idempotency key.
     ApplyBalance(Wish, String),
     ListLoad(LoadQuery),
@@ -130,6 +133,7 @@ impl Question {
             Self::PoolFiles(request) => answer!(host_files::of_pool_here(node, caller, request)),
             Self::FindHostFile(query) => answer!(host_files::find_here(node, caller, query)),
             Self::InspectHost(request) => answer!(inspection::inspect_here(node, caller, request)),
+            Self::DiskUsage(request) => answer!(disk_usage::measure_here(node, caller, request)),
             Self::ApplyBalance(wish, _) => answer!(advice::apply_here(node, caller, *wish)),
             Self::ListLoad(query) => {
                 Box::pin(async move { Ok(load::list_here(node, caller, query)?.into()) })
@@ -201,6 +205,7 @@ answers! {
     FileSize(FileSize),
     PoolFiles(PoolFiles),
     HostDetails(HostDetails),
+    DiskUsages(DiskUsages),
     Loads(Loads),
     Controllers(Controllers),
     Session(Session),

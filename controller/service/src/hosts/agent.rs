@@ -9,6 +9,7 @@ use dunlin_model::ceph::ForeignImage;
 use dunlin_model::cluster_backup::ClusterBackupOrder;
 use dunlin_model::console::{ConsoleMode, LogPlace};
 use dunlin_model::desired::SnapshotOrder;
+use dunlin_model::disk_usage::{DiskSpace, StoredDisk};
 use dunlin_model::guest::{GuestAnswer, GuestQuestion};
 use dunlin_model::ha::lease::WitnessRequest;
 use dunlin_model::image::{ImageFormat, ImageSpec};
@@ -136,6 +137,24 @@ pub trait Agent: Debug + Send + Sync {
         copy: &Volume,
         over: &CancellationToken,
     ) -> Result<UploadParts, Fault>;
+
+    /// Has the agent copy an image from its storage pool to another. Returns the copy, without its data.
+    async fn copy_image(&self, host: &str, image: &ImageSpec, to: &Name) -> Result<DiskParts, Fault>;
+
+    /// Has the agent check that a volume in this pool could build on an RBD image. Returns the size of that, bytes.
+    async fn check_foreign_image(&self, host: &str, pool: &Name, image: &ForeignImage) -> Result<u64, Fault>;
+
+    /// Has the agent make such a volume. Ends when `over` is cancelled.
+    async fn adopt_volume(
+        &self,
+        host: &str,
+        image: &ForeignImage,
+        volume: &Volume,
+        over: &CancellationToken,
+    ) -> Result<UploadParts, Fault>;
+
+    /// Has the agent measure the space that a disk takes.
+    async fn measure_disk(&self, host: &str, disk: StoredDisk) -> Result<DiskSpace, Fault>;
 }
 
 /// The error for an agent that is not connected.

@@ -206,7 +206,11 @@ fn asked_of_cluster<'a>(state: &State, spec: &ClusterSpec) -> Asked<'a> {
 
 /// The verb for a task on an object of this kind. Pools and volumes cannot be operated, so whoever may change one may start tasks on it.
 fn verb_of_task(kind: Kind) -> Verb {
-    if matches!(kind, Kind::Pool | Kind::Volume) { Verb::Update } else { Verb::Operate }
+    if matches!(kind, Kind::Pool | Kind::Volume | Kind::Image | Kind::Template) {
+        Verb::Update
+    } else {
+        Verb::Operate
+    }
 }
 
 fn token(role: Role) -> Asked<'static> {
@@ -487,7 +491,7 @@ impl State {
             Some(task) if matches!(task.spec.act, Act::Maintain(_)) => {
                 Asked { main: OPERATE_HOSTS, ..Asked::about(Verb::Operate, self, Kind::Task, uid.0) }
             }
-            Some(task) if matches!(task.spec.kind, Kind::Host | Kind::Pool | Kind::Volume) => {
+            Some(task) if task.spec.kind == Kind::Host || verb_of_task(task.spec.kind) == Verb::Update => {
                 let kind = task.spec.kind;
                 let asked = Asked::about(verb_of_task(kind), self, Kind::Task, uid.0);
                 Asked { main: Need { kind, ..asked.main }, ..asked }

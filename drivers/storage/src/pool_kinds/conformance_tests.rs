@@ -4,8 +4,8 @@
 
 mod nested;
 
-use std::io;
-use std::process::Command;
+use std::io::{self, BufRead as _, Write as _};
+use std::process::{Command, Stdio};
 
 use dunlin_drivers::Hypervisor as _;
 use dunlin_drivers::hypervisor::{NetworkSource, SnapshotParts};
@@ -21,7 +21,7 @@ use super::*;
 use crate::DirLock;
 use crate::fixtures::{pool_order, volume_order};
 use crate::pools::Pools;
-use crate::volumes::{SnapshotMethod, Source, Volume, VolumeError, Volumes};
+use crate::volumes::{Holders, SnapshotMethod, Source, Volume, VolumeError, Volumes};
 
 const HOST: HostId = HostId(Uuid::from_u128(1));
 const VM: VmId = VmId(Uuid::from_u128(2));
@@ -38,8 +38,14 @@ fn lock() -> DirLock {
 
 /// Reads or writes a volume as a guest would. A read fails if it finds another pattern.
 fn qemu_io(volume: &Volume, command: &str) {
-    let words = ["-f", volume.disk.format.as_str(), "-c", command];
+    let output = client_of(volume).args(["-c", command]).output().unwrap();
+    assert!(output.status.success(), "{command} on {}: {output:?}", volume.path.display());
+}
+
+/// Without a command it takes them from its stdin.
+fn client_of(volume: &Volume) -> Command {
     let mut qemu_io = Command::new("qemu-io");
+    qemu_io.args(["-f", volume.disk.format.as_str()]);
     match &volume.network {
         Some(NetworkSource { disk, auth: Some(DiskAuth { user, password: Some(key) }) }) => {
             qemu_io.arg(format!(
@@ -51,8 +57,7 @@ fn qemu_io(volume: &Volume, command: &str) {
         }
         _ => qemu_io.arg(&volume.path),
     };
-    let output = qemu_io.args(words).output().unwrap();
-    assert!(output.status.success(), "{command} on {}: {output:?}", volume.path.display());
+    qemu_io
 }
 
 struct Fixture {
@@ -98,6 +103,14 @@ impl Fixture {
             }
             self.first_draft_wins(&volume).await;
         }
+        let [volume, copy] =
+            [VM, OTHER_VM].map(|vm| self.open(vm, DiskSource::EmptyMib(64), DiskFormat::Qcow2).unwrap());
+        self.verbs
+            .publish(&self.draft(&volume, VM, &Source::Empty(64 * MIB)).await, &volume, lock())
+            .await
+            .unwrap();
+        self.has_one_writer(&volume).await;
+        self.stays_thin(&volume, &copy).await;
         for format in [DiskFormat::Qcow2, DiskFormat::Raw] {
             let [volume, copy] =
                 [VM, OTHER_VM].map(|vm| self.open(vm, DiskSource::EmptyMib(1), format).unwrap());
@@ -127,6 +140,33 @@ impl Fixture {
         self.verbs.publish(&second, volume, lock()).await.unwrap();
         qemu_io(volume, "read -P 5 0 4k");
         assert!(!self.verbs.exists(&second).await.unwrap());
+    }
+
+    /// Either the storage's locks refuse a second guest, or the pool names the first.
+    async fn has_one_writer(&self, volume: &Volume) {
+        let mut first = client_of(volume).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        first.stdin.as_mut().unwrap().write_all(b"write -P 3 0 1M\n").unwrap();
+        let mut output = io::BufReader::new(first.stdout.take().unwrap()).lines();
+        assert!(output.any(|line| line.unwrap().contains("wrote")));
+        assert!(self.verbs.is_open(&volume.path).unwrap());
+        let is_named = self.verbs.holder(volume, Holders::Writers).await.unwrap().is_some();
+        assert!(is_named || !client_of(volume).args(["-c", "write 0 4k"]).output().unwrap().status.success());
+        assert!(first.wait().unwrap().success());
+        assert_eq!(self.verbs.holder(volume, Holders::Any).await.unwrap(), None);
+    }
+
+    /// A volume of 64 MiB has one of data. On a SAN every volume is thick.
+    async fn stays_thin(&self, volume: &Volume, copy: &Volume) {
+        let draft = self.verbs.draft(copy, OTHER_VM).await.unwrap();
+        self.verbs.copy(volume, &draft, 0, &|_| ()).await.unwrap();
+        self.verbs.publish(&draft, copy, lock()).await.unwrap();
+        qemu_io(copy, "read -P 3 0 1M");
+        let expected_mib = if volume.path.starts_with("/dev") { 64..72 } else { 1..8 };
+        for one in [volume, copy] {
+            let used_mib = self.verbs.used_bytes(one).await.unwrap() / MIB;
+            assert!(expected_mib.contains(&used_mib), "{} takes {used_mib} MiB", one.path.display());
+            self.verbs.delete(&one.path).unwrap();
+        }
     }
 
     async fn creates_and_grows(&self, volume: &Volume) {
@@ -244,6 +284,32 @@ mod long {
         let fixture = Fixture::new(Some("ceph"), |order| order.ceph = Some(pool.clone()));
         Box::pin(fixture.check()).await;
         Box::pin(sweeps_only_unused_images(&fixture, &pool)).await;
+        Box::pin(deletes_when_full(&fixture, &pool, &dir.path().join("ceph.conf"))).await;
+    }
+
+    async fn deletes_when_full(fixture: &Fixture, pool: &CephPool, config: &std::path::Path) {
+        let (client, verbs) = (ceph::client::Client::of(pool), &fixture.verbs);
+        client.rados_in("dunlin", &["put", "rbd_trash", "/dev/null"]).run().await.unwrap();
+        let volume = fixture.open(VM, DiskSource::EmptyMib(8), DiskFormat::Raw).unwrap();
+        verbs
+            .publish(&fixture.draft(&volume, VM, &Source::Empty(8 * MIB)).await, &volume, lock())
+            .await
+            .unwrap();
+        qemu_io(&volume, "write 0 8M");
+        client
+            .rbd(&["snap", "create", &format!("{}@one", verbs.native_name(&volume.path).display())])
+            .run()
+            .await
+            .unwrap();
+        qemu_io(&volume, "write 0 4M");
+        assert_eq!(verbs.used_bytes(&volume).await.unwrap(), 12 * MIB);
+        let fill =
+            "ceph osd pool set-quota vms max_bytes 1; until ceph osd dump | grep -q full_quota; do :; done";
+        assert!(Command::new("sh").args(["-ec", fill]).env("CEPH_CONF", config).status().unwrap().success());
+        verbs.drop_snapshot(&volume.path, "one").await.unwrap();
+        assert_eq!(verbs.used_bytes(&volume).await.unwrap(), 8 * MIB);
+        verbs.delete(&volume.path).unwrap();
+        assert!(!verbs.exists(&volume).await.unwrap());
     }
 
     async fn sweeps_only_unused_images(fixture: &Fixture, pool: &CephPool) {

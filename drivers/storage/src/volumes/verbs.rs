@@ -16,7 +16,8 @@ use dunlin_model::{Name, VmId};
 
 use super::VolumeError;
 use crate::dir_lock::DirLock;
-use crate::disks::disk_lock;
+use crate::disks::{disk_lock, disk_room};
+use crate::durable;
 use crate::pools::Pools;
 use crate::pools::bases::Known;
 
@@ -145,6 +146,13 @@ pub trait VolumeVerbs: std::fmt::Debug + Send + Sync {
     /// The room that a copy of a volume in block storage takes. None: it is not known.
     async fn taken_bytes(&self, _volume: &Volume) -> Result<Option<u64>, VolumeError> {
         Ok(None)
+    }
+
+    /// The space that a volume takes now, with its snapshots and without the image that it builds on. The default is for a file.
+    async fn used_bytes(&self, volume: &Volume) -> Result<u64, VolumeError> {
+        let file = volume.path.clone();
+        let used = durable::in_time(move || Ok(disk_room::taken_bytes(&file.metadata()?))).await;
+        used.map_err(|e| volume.io_error(e))
     }
 
     /// Set if the pool keeps images as volumes.

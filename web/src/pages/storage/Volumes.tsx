@@ -7,6 +7,7 @@ import {
   Maximize2,
   Pencil,
   Plus,
+  Ruler,
   TextCursorInput,
   Upload,
 } from "lucide-react";
@@ -31,6 +32,7 @@ import { PoolSelect } from "../choices";
 import { TransferDialog } from "../TransferDialog";
 import { projectOf } from "../vms/facts";
 import { NewVolume } from "./NewVolume";
+import { measureVolume } from "./UsedSpace";
 import { EditVolume, GrowVolume, MoveVolume, RenameVolume } from "./volumeForms";
 
 type Volume = Schema["Volume"];
@@ -83,6 +85,7 @@ export function actionsOf(volume: Volume, can: Can): Actions {
   ];
   return [
     ...(can("update", "Volume", project) ? changes : []),
+    isFile && { label: "Show used space", icon: Ruler, run: () => measureVolume(volume) },
     can("delete", "Volume", project) && {
       ...deletion(volume, `All data on this ${mib(spec.size_mib ?? 0)} volume will be lost.`),
       obstacle: status.vms?.length ? "is attached" : undefined,

@@ -14,6 +14,7 @@ import type { Actions } from "../../ui/Menu";
 import { Panel } from "../../ui/Page";
 import { Empty } from "../../ui/states";
 import { Table } from "../../ui/Table";
+import { UsedSpace } from "../storage/UsedSpace";
 import { isOwned, isWrittenVolume, sizeMibOf, sourceOf } from "../vms/facts";
 import { DISK_LIMITS, keptDisks, limitsText, type KeptDisk } from "./devices";
 import { deviceMenu, type DevicesProps } from "./deviceTable";
@@ -70,6 +71,7 @@ export function Disks({ vm, mayEdit }: DevicesProps): ReactNode {
           columns={[
             { title: "Name", cell: ({ name }) => <b>{name}</b> },
             { title: "Size", cell: (disk) => <Size {...{ vm, disk }} /> },
+            { title: "Used", cell: ({ name }) => <UsedSpace vm={vm.metadata.uid} disk={name} /> },
             { title: "Made from", cell: sourceOf },
             { title: "Storage", cell: ({ pool, linked }) => `${pool ?? "on its host"}${linked ? ", linked" : ""}` },
             { title: "Bus", look: "minor", cell: ({ bus }) => bus },

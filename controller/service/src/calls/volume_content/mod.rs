@@ -49,7 +49,7 @@ fn find<'a>(
 
 /// The host that has a volume, or else a host that has its pool, with its name. It is always the same one if possible, because that one may
 /// have a copy.
-fn host_of(state: &State, volume: &Volume) -> Result<(HostId, String), Fault> {
+pub(super) fn host_of(state: &State, volume: &Volume) -> Result<(HostId, String), Fault> {
     let is_up = |host: &&Host| host.status.phase == HostPhase::Up;
     if let Some(only) = volume.status.host {
         let host = state.host(only);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dunlin_model::image::{ClonedFrom, Image, ImageFormat, ImageSpec};
 use dunlin_model::rights::Verb;
 use dunlin_model::snapshot::{Snapshot, SnapshotPhase, SnapshotSpec};
-use dunlin_model::task::{Task, TaskPhase};
+use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::{Arch, Vm};
 use dunlin_model::{
     ErrorCode, Fault, ImageId, Kind, Labels, Level, Metadata, Name, Object, Resource, SnapshotId, VmId,
@@ -436,7 +436,7 @@ impl Steps {
         self.propose(Command::Progress { task, phase, progress_percent, message, drain: None }).await
     }
 
-    async fn propose(&self, command: Command) -> Result<(), Fault> {
+    pub(super) async fn propose(&self, command: Command) -> Result<(), Fault> {
         let command = Box::new(command);
         let proposed = self.node.replica.propose_in_term(self.term, &command).await;
         proposed.map_err(|e| fault::not_proposed(&e))?.map(drop).map_err(fault::rejected)

@@ -243,6 +243,11 @@ fn of_data(call: &str) -> Option<Requests> {
         "Monitor/InspectHost" => {
             vec![request!(Refused, |_target| InspectHostRequest { host: "h1", part: v1::HostPart::Log })]
         }
+        "Monitor/GetDiskUsage" => [Kind::Vm, Kind::Volume]
+            .map(|kind| {
+                request!(Missing(kind), |target| DiskUsageRequest { kind: kind.to_wire(), name: target })
+            })
+            .into(),
         "Monitor/ListLoad" => vec![request!(Clean, |_target| LoadQuery { kind: Kind::Vm.to_wire() })],
         "Monitor/GetLoadHistory" => {
             vec![request!(of_vm, |target| LoadHistoryRequest { kind: Kind::Vm.to_wire(), name: target })]

@@ -287,13 +287,14 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
     }
 }
 
-/// Uploads and downloads.
+/// Uploads, downloads and measurements of data.
 fn of_transfer(id: &str) -> Vec<(Expect, Value)> {
     let bare = |expect| vec![(expect, Value::Null)];
     match id {
         "download_snapshot_disk" | "download_snapshot_ova" => bare(Missing(Kind::Snapshot)),
         "browse_backup" | "download_backup_file" => bare(Missing(Kind::Backup)),
-        "download_volume" | "upload_volume" => bare(Missing(Kind::Volume)),
+        "download_volume" | "upload_volume" | "get_volume_disk_usage" => bare(Missing(Kind::Volume)),
+        "get_vm_disk_usage" => bare(Missing(Kind::Vm)),
         "stat_blob" | "download_blob" => bare(MissingData),
         "upload_blob" | "upload_blob_part" => vec![(Clean, json!("data"))],
         "upload_pool_image" => vec![(MissingName(Kind::Project), json!("data"))],

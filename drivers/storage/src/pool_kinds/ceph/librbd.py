@@ -37,6 +37,35 @@ def taken(pool: Any, name: str) -> int:
     return sum(lengths)
 
 
+def user_snapshots(image: Any) -> list[str]:
+    """The oldest first."""
+    return [one["name"] for one in image.list_snaps() if one["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_USER]
+
+
+def used(pool: Any, name: str) -> int:
+    """The bytes in the objects that the image and its snapshots have, as `rbd du` counts them."""
+    lengths: list[int] = []
+    with rbd.Image(pool, name, read_only=True) as image:
+        snapshots: list[str | None] = [*user_snapshots(image)]
+        for since, snapshot in zip([None, *snapshots], [*snapshots, None]):  # noqa: B905 (Python 3.9 has no `strict`)
+            image.set_snap(snapshot)
+            image.diff_iterate(
+                0,
+                image.size(),
+                since,
+                lambda _, length, exists: lengths.append(length * exists),
+                include_parent=False,
+                whole_object=True,
+            )
+    return sum(lengths)
+
+
+def read(pool: Any, name: str) -> None:
+    """Fails unless the user can read the image and its parent."""
+    with rbd.Image(pool, name, read_only=True) as image:
+        image.read(0, 1)
+
+
 def watchers(pool: Any, name: str) -> int:
     with rbd.Image(pool, name, read_only=True) as image:
         return len(list(image.watchers_list()))

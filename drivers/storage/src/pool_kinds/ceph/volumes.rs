@@ -96,6 +96,14 @@ impl VolumeVerbs for Rbd {
         Ok(self.on_image("taken", &volume.path).parsed().await.ok())
     }
 
+    async fn used_bytes(&self, volume: &Volume) -> Result<u64, VolumeError> {
+        self.on_image("used", &volume.path).parsed().await.map_err(|e| volume.io_error(e))
+    }
+
+    fn foreign_images(&self) -> Option<&dyn ForeignImages> {
+        Some(self)
+    }
+
     fn images(&self) -> Option<&dyn KeptImages> {
         Some(self)
     }

@@ -60,6 +60,12 @@ impl VolumeVerbs for San {
         self.attached_bytes(volume).await.map(Some)
     }
 
+    async fn used_bytes(&self, volume: &Volume) -> Result<u64, VolumeError> {
+        let extents =
+            |group: &Group, name: &str| Ok(group.layout()?.volumes.get(name).map_or(0, |it| it.size_bytes));
+        self.with(volume, extents).await
+    }
+
     fn snapshot(&self, volume: &LaunchDisk) -> SnapshotMethod {
         Files::default().snapshot(volume)
     }
