@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::image::Image;
+use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::template::Template;
 use dunlin_model::{ErrorCode, Fault, Invalid, Kind, Name, Revision};
 use dunlin_proto::v1::object::Choice;
@@ -90,21 +91,24 @@ fn read(revision: Revision, images: Vec<Choice>, templates: Vec<Choice>) -> Resu
     Ok(Catalog { revision, images, templates })
 }
 
-/// Those of these UIDs that the leader does not know.
-pub(crate) async fn unknown_owners(
+/// The leftovers among these owners of data in a pool, and the paths that VMs use. None: the cluster is too old to tell.
+pub(crate) async fn find_leftovers(
     controllers: &Controllers,
     pool: &Name,
     owners: &BTreeSet<Uuid>,
-) -> Result<BTreeSet<Uuid>, Fault> {
+) -> Result<Option<(Leftovers, Vec<String>)>, Fault> {
     let leader =
         controllers.session().ok_or_else(|| Fault::new(ErrorCode::Unavailable, "there is no session"))?;
-    let request = v1::Owners { uids: owners.iter().map(Uuid::to_string).collect() };
-    let uids = match v1::agent_gate_client::AgentGateClient::new(leader).find_leftovers(request).await {
+    let request = v1::FindLeftoversRequest {
+        pool: pool.to_string(),
+        owners: owners.iter().map(Uuid::to_string).collect(),
+    };
+    let response = match v1::agent_gate_client::AgentGateClient::new(leader).find_leftovers(request).await {
         // A leader of an earlier release.
         Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(None),
         response => response.or_fault()?.into_inner(),
     };
-    Ok(uids.iter().filter_map(|uid| uid.parse().ok()).collect())
+    Ok(response.leftovers.map(Leftovers::try_from).transpose()?.map(|found| (found, response.used_paths)))
 }
 
 /// All objects of a kind, and the revision of the list. None: no controller could be asked.

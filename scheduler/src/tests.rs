@@ -383,7 +383,7 @@ fn a_full_pool_takes_no_new_disk() {
             luns: Vec::new(),
             damage_met: None,
             backups_version: String::new(),
-            leftovers: [].into(),
+            leftovers: None,
             warnings: Vec::new(),
             has_barrier: false,
             is_server: false,

@@ -402,8 +402,11 @@ impl AgentGate for Fake {
     type SessionStream = ReceiverStream<Result<v1::ToAgent, Status>>;
     type TunnelStream = Pin<Box<dyn Stream<Item = Result<v1::TunnelChunk, Status>> + Send>>;
 
-    async fn find_leftovers(&self, _: Request<v1::Owners>) -> Result<Response<v1::Owners>, Status> {
-        Ok(Response::new(v1::Owners::default()))
+    async fn find_leftovers(
+        &self,
+        _: Request<v1::FindLeftoversRequest>,
+    ) -> Result<Response<v1::FindLeftoversResponse>, Status> {
+        Ok(Response::new(v1::FindLeftoversResponse::default()))
     }
 
     async fn certify_migration(

@@ -5,39 +5,59 @@ use std::collections::BTreeSet;
 
 use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
+use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::task::{TaskPhase, TaskSpec};
-use dunlin_model::vm::Disk;
-use dunlin_model::{ErrorCode, Invalid, Kind, Level, Name, Object, PoolId, TaskId, VmId, VolumeId};
+use dunlin_model::vm::{Built, Disk, Vm};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name, Object, PoolId, TaskId, VmId, VolumeId};
 use uuid::Uuid;
 
 use crate::draft::Draft;
 use crate::{Rejected, State, act, pool, task};
 
 impl State {
-    /// Would data with this UID belong to nothing? That of a deleted object is still the cluster's until a host has removed it.
+    /// Would nothing need data with this UID in the pool? That of a deleted object is still the cluster's until a host has removed it.
     #[must_use]
-    pub fn is_unowned(&self, uid: Uuid) -> bool {
+    pub fn is_leftover(&self, pool: &Name, uid: Uuid) -> bool {
         let is_named = || {
             let text = uid.to_string();
             self.vms_with_paths().any(|vm| vm.spec.paths().any(|path| path.contains(&text)))
         };
-        self.level() >= Level::LEFTOVERS
-            && self.vm(VmId(uid)).is_none()
+        self.vm(VmId(uid)).is_none_or(|vm| self.has_left(vm, pool))
             && self.volume(VolumeId(uid)).is_none()
             && !self.pools().any(|pool| pool.status.discard.contains(&uid))
             && !is_named()
     }
 
-    /// What the keeper of a pool has found, and is still unowned.
+    /// Is all that the VM can have in the pool the old or partial copy of a disk that was moved?
+    fn has_left(&self, vm: &Vm, pool: &Name) -> bool {
+        let status = &vm.status;
+        let mut snapshots = self.snapshots_of(vm.metadata.uid).filter_map(|one| one.status.vm_spec.as_ref());
+        let in_process = |built: &Built| built.disks.iter().any(|disk| disk.pool.as_ref() == Some(pool));
+        // Since the backup of a restored cluster the disks may have moved back.
+        let is_sure =
+            status.restored_disks.is_empty() && status.unsure_disks.is_empty() && !self.is_unconfirmed(vm);
+        status.left_in.contains(pool)
+            && is_sure
+            && !self.active_tasks().any(|task| task.spec.uid == vm.metadata.uid.0)
+            && !vm.spec.pools().contains(pool)
+            && !vm.spec.next.iter().any(|next| next.pools().contains(pool))
+            && !status.built.as_deref().is_some_and(in_process)
+            && !status.kept_in_pools.values().any(|kept| kept.pool == *pool)
+            && status.earlier_boot_disk.iter().all(|earlier| earlier.pool.as_ref() != Some(pool))
+            && !snapshots.any(|then| then.pools().contains(pool))
+    }
+
+    /// The result of the last search of a pool. None: there is none yet.
+    #[must_use]
+    pub fn found_leftovers(&self, pool: &Pool) -> Option<&Leftovers> {
+        pool::seen_by(self.host(pool.status.keeper?)?, pool)?.leftovers.as_ref()
+    }
+
+    /// What the keeper of a pool has found, and is still not needed.
     #[must_use]
     pub fn leftovers(&self, pool: &Pool) -> BTreeSet<Uuid> {
-        let keeper = pool.status.keeper.and_then(|host| self.host(host));
-        let report = keeper.and_then(|host| host.status.capabilities.pools.get(&pool.metadata.name));
-        let found = report
-            .filter(|report| report.uid == pool.metadata.uid)
-            .into_iter()
-            .flat_map(|report| &report.leftovers);
-        found.copied().filter(|uid| self.is_unowned(*uid)).collect()
+        let found = self.found_leftovers(pool).into_iter().flat_map(|found| &found.owners);
+        found.copied().filter(|uid| self.is_leftover(&pool.metadata.name, *uid)).collect()
     }
 }
 
@@ -51,13 +71,18 @@ pub(crate) fn remove(
 ) -> Result<(), Rejected> {
     act::refuse_kind(spec, Kind::Pool)?;
     let pool = draft.take::<Pool>(PoolId(spec.uid))?;
+    let in_use = draft.state.found_leftovers(&pool).map(|found| found.in_use.clone()).unwrap_or_default();
     let (found, pool) = (draft.state.leftovers(&pool), pool.metadata.name);
     if let Some(other) = owners.difference(&found).next() {
         let problem = format!("{other} is not a leftover in pool {pool}");
         return Err(Invalid::new("spec.act.uids", problem, "one that `dunlin pool leftovers` lists").into());
     }
     for owner in owners {
-        if let Some(user) = possible_user(draft.state, *owner) {
+        let is_open =
+            || "a guest has it open, or a link or backing file of a VM's disk leads to it".to_owned();
+        if let Some(user) =
+            possible_user(draft.state, *owner).or_else(|| in_use.contains(owner).then(is_open))
+        {
             return Err(Rejected::new(ErrorCode::InUse, format!("cannot remove {owner}: {user}")));
         }
         pool::discard(draft, *owner, &[pool.clone()].into());

@@ -18,6 +18,7 @@ use dunlin_model::capabilities::HostPool;
 use dunlin_model::desired::{BackupPlace, CatalogMark, PoolOrder, VolumeOrder};
 use dunlin_model::local_pool::is_local;
 use dunlin_model::pool_kind::{PoolFacts, PoolVerb};
+use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::san::LockReport;
 use dunlin_model::vm::{Disk, DiskFormat};
 use dunlin_model::{HostId, Name, VmId, VolumeId};
@@ -169,8 +170,10 @@ impl Pools {
     pub fn note(&self, name: &Name, now: HostPool) {
         self.seen.send_if_modified(|seen| {
             let same = seen.get(name).filter(|seen| seen.uid == now.uid);
-            let mut leftovers = same.map(|seen| seen.leftovers.clone()).unwrap_or_default();
-            leftovers.retain(|owner| !now.discarded.contains(owner));
+            let mut leftovers = same.and_then(|seen| seen.leftovers.clone());
+            leftovers
+                .iter_mut()
+                .for_each(|found| found.owners.retain(|owner| !now.discarded.contains(owner)));
             let now = HostPool { lock: seen.get(name).and_then(|seen| seen.lock), leftovers, ..now };
             let is_news = seen.get(name) != Some(&now);
             if is_news {
@@ -181,10 +184,10 @@ impl Pools {
     }
 
     /// Adds the owners that the cluster does not know to the state of a pool, once it has one.
-    pub fn note_leftovers(&self, name: &Name, found: &BTreeSet<Uuid>) {
+    pub fn note_leftovers(&self, name: &Name, found: Option<&Leftovers>) {
         self.seen.send_if_modified(|seen| {
             seen.get_mut(name)
-                .is_some_and(|seen| std::mem::replace(&mut seen.leftovers, found.clone()) != *found)
+                .is_some_and(|seen| std::mem::replace(&mut seen.leftovers, found.cloned()).as_ref() != found)
         });
     }
 

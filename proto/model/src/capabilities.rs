@@ -314,9 +314,9 @@ pub struct HostPool {
     /// Changes with the list of backups in a followed pool. Only its keeper reports one.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub backups_version: String,
-    /// UIDs of VMs and volumes that have data in the pool, and that the cluster does not know. Only its keeper reports them: the first 100.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub leftovers: BTreeSet<Uuid>,
+    /// Data in the pool that no object needs. None: the host is not its keeper, or has not searched it yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leftovers: Option<crate::pool_leftovers::Leftovers>,
     /// Problems that do not keep the host from using the pool, such as Ceph's failed health checks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -364,7 +364,7 @@ impl HostPool {
             luns: Vec::new(),
             damage_met: None,
             backups_version: String::new(),
-            leftovers: BTreeSet::new(),
+            leftovers: None,
             warnings: Vec::new(),
             has_barrier: false,
             is_server: false,

@@ -74,6 +74,7 @@ pub mod passthrough;
 pub mod pool;
 pub mod pool_files;
 pub mod pool_kind;
+pub mod pool_leftovers;
 pub mod pool_room;
 pub mod power_saving;
 pub mod project;

@@ -33,6 +33,14 @@ records!(PoolSpec {
 
 records!([default] PoolStatus { prepared_by, readopting, leftovers, keeper, lock, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });
 
+mod leftovers {
+    use dunlin_model::pool_leftovers as model;
+
+    use super::{Invalid, Wire, missing, read, v1};
+
+    records!(Leftovers { owners, in_use, has_more });
+}
+
 mod room {
     use dunlin_model::{Invalid, pool_room as model};
 

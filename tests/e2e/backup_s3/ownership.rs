@@ -101,6 +101,7 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
     fleet.line("vm create old --mem-mib 64 --disk size=8,pool=nas --start --wait")?;
     let old = fleet.vm("old")?.metadata.uid.to_string();
     fleet.line("vm destroy web old --wait")?;
+    fleet.line("vm backup old --pool nas --wait")?;
     refuses(&fleet, "pool forget nas", "cannot forget")?;
     fleet.line("pool set nas --maintenance on")?;
     fleet.line("vm delete web old --wait")?;
@@ -111,6 +112,11 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
     assert_eq!(fleet.line("pool leftovers nas")?.trim(), old);
     let web = fleet.vm("web")?.metadata.uid;
     refuses(&fleet, &format!("pool leftovers nas --remove {old} {web}"), "is not a leftover")?;
+    // With the UID of the original, a restored VM would take its newer disk along when it is deleted.
+    fleet.line("pool verify nas --wait")?;
+    fleet.line("vm restore old --backup latest")?;
+    assert_ne!(fleet.vm("old")?.metadata.uid.to_string(), old);
+    fleet.line("vm delete old --wait")?;
     let disk = format!("--disk path={}/volumes/{old}/vda.qcow2,format=qcow2", folder.display());
     fleet.line(&format!("vm create user --mem-mib 64 {disk} --start --wait"))?;
     fleet.line("snapshot create user before --wait")?;
@@ -125,6 +131,27 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
         (is_gone && listed.trim() == "none").then_some(()).ok_or(listed)
     })?;
     fleet.line("vm start web --wait").map(drop)
+}
+
+/// The VM that was made before keeps the image that it builds on.
+#[test]
+fn real_qemu_a_template_moves_out_of_a_pool() -> anyhow::Result<()> {
+    let fleet = cluster()?;
+    for name in ["old", "new"] {
+        pool::share(&fleet, name, 1)?;
+    }
+    fleet.line("vm create web --mem-mib 64 --disk size=8,pool=old --start --wait")?;
+    fleet.line("template create site --vm web")?;
+    fleet.line("vm create before --template site --start --wait")?;
+    fleet.line("template move site --pool new")?;
+    fleet.line("vm create after --template site --start --wait")?;
+    let disk = &fleet.json(&["vm", "disks", "after"])?[0];
+    ensure!(disk["pool"] == "new" && disk["size_mib"] == 8 && disk["used_mib"] == 1, "{disk}");
+    fleet.line("vm destroy before --wait")?;
+    fleet.line("vm start before --wait")?;
+    fleet.line("vm delete web before --wait")?;
+    eventually("the pool is empty", FOLLOW_LIMIT, || fleet.line("pool delete old").map_err(|e| e.to_string()))
+        .map(drop)
 }
 
 mod long {

@@ -75,6 +75,25 @@ test("pools in Ceph and on a SAN are added and edited", async ({ page }) => {
   for (const name of ["rbd", "array"]) dunlin(`pool delete ${name}`);
 });
 
+test("leftovers are removed from a pool, and an image moves into it", async ({ page }) => {
+  const left = `${CLUSTER}/far/volumes/11111111-1111-4111-8111-111111111111`;
+  mkdirSync(left, { recursive: true });
+  writeFileSync(`${left}/vda.raw`, "data");
+  dunlin(`pool create far --path ${CLUSTER}/far --adopt --wait`);
+  await expect.poll(() => json("pool leftovers far")).toHaveLength(1);
+  await visit(page, "/storage");
+  await complete(page, ["Actions for far", "Remove leftovers"], {});
+  await expect.poll(() => existsSync(left)).toBe(false);
+
+  writeFileSync(`${CLUSTER}/moving.raw`, Buffer.alloc(4096, 7));
+  dunlin(`image import moving ${CLUSTER}/moving.raw --format raw --pool nas`);
+  await visit(page, "/images");
+  await complete(page, ["Actions for moving", "Move to a pool"], { "Storage pool": "far" });
+  await expect.poll(() => json("image show moving").spec.pool).toBe("far");
+  dunlin("image delete moving");
+  dunlin("pool forget far");
+});
+
 test("task 8: nightly backups", async ({ page }) => {
   startVm("ledger", "--disk size=8,pool=nas --label backup=daily");
   await link(page, "Storage").click();

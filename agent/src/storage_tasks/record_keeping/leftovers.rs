@@ -1,22 +1,25 @@
 //! Reports the data in a storage pool that no object of the cluster owns. Only the pool's keeper looks for it.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::desired::PoolOrder;
+use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::{Name, PoolId};
 use dunlin_storage::durable;
-use dunlin_storage::pool_search::{not_in_use, owners_of_disks};
-use uuid::Uuid;
+use dunlin_storage::pool_search::{in_use, owners_of_disks};
 
 use super::RETRY_INTERVAL;
-use crate::cluster_images::unknown_owners;
+use crate::cluster_images::find_leftovers;
 use crate::host::Host;
 
 /// Interval of the searches. Each lists the whole pool, and leftovers rarely appear but by an adoption or a restore, which start one.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(600);
+/// The same while a leftover is in use, which keeps it from being removed.
+const IN_USE_INTERVAL: Duration = Duration::from_secs(30);
+/// How soon a pool is searched once it is ready. Restores of VMs wait for the first search.
+const READY_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest wait for the leader, which only looks the UIDs up.
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
 
@@ -30,15 +33,10 @@ pub(super) async fn watch(host: Arc<Host>, name: Name, uid: PoolId) {
         let Some(order) = order else { return };
         let due = is_keeper.then_some((order.prepared_by, order.restored_at));
         if std::mem::replace(&mut searched, due) != due {
-            let found = if is_keeper { search(&host, &name, order).await } else { Ok(BTreeSet::new()) };
-            pause.set(host.environment.timer.sleep(if found.is_ok() {
-                SEARCH_INTERVAL
+            if is_keeper {
+                pause.set(host.environment.timer.sleep(report(&host, &name, order).await));
             } else {
-                RETRY_INTERVAL
-            }));
-            match found {
-                Ok(found) => host.pools.note_leftovers(&name, &found),
-                Err(error) => tracing::debug!(pool = %name, %error, "could not search a pool for leftovers"),
+                host.pools.note_leftovers(&name, None);
             }
         }
         let changed = tokio::select! {
@@ -56,15 +54,39 @@ pub(super) async fn watch(host: Arc<Host>, name: Name, uid: PoolId) {
     }
 }
 
-async fn search(host: &Host, name: &Name, order: PoolOrder) -> io::Result<BTreeSet<Uuid>> {
-    host.pools.ready(name).map_err(io::Error::other)?;
+/// Returns the time until the next search.
+async fn report(host: &Host, name: &Name, order: PoolOrder) -> Duration {
+    if host.pools.ready(name).is_err() {
+        return READY_INTERVAL;
+    }
+    match search(host, name, order).await {
+        Ok(found) => {
+            host.pools.note_leftovers(name, found.as_ref());
+            if found.is_some_and(|found| !found.in_use.is_empty()) {
+                IN_USE_INTERVAL
+            } else {
+                SEARCH_INTERVAL
+            }
+        }
+        Err(error) => {
+            tracing::debug!(pool = %name, %error, "could not search a pool for leftovers");
+            RETRY_INTERVAL
+        }
+    }
+}
+
+async fn search(host: &Host, name: &Name, order: PoolOrder) -> io::Result<Option<Leftovers>> {
     let own = order.clone();
     let owners = durable::on_own_thread(move || owners_of_disks(&own)).await?;
-    if owners.is_empty() {
-        return Ok(owners);
-    }
-    let response = host.environment.within(RESPONSE_MAX, unknown_owners(&host.controllers, &owners)).await;
-    let unknown = response.ok_or(io::ErrorKind::TimedOut)?.map_err(io::Error::other)?;
-    // A removal would wait until the guest has ended, and could not be withdrawn.
-    durable::on_own_thread(move || Ok(not_in_use(&order, unknown))).await
+    let response =
+        host.environment.within(RESPONSE_MAX, find_leftovers(&host.controllers, name, &owners)).await;
+    let Some((found, used_paths)) = response.ok_or(io::ErrorKind::TimedOut)?.map_err(io::Error::other)?
+    else {
+        return Ok(None);
+    };
+    // The removal of an open disk would wait until its guest has ended, and could not be withdrawn.
+    durable::on_own_thread(move || {
+        Ok(Some(Leftovers { in_use: in_use(&order, &found.owners, &used_paths), ..found }))
+    })
+    .await
 }

@@ -118,11 +118,17 @@ impl Gate {
         })
     }
 
-    fn find_leftovers(&self, request: Request<v1::Owners>) -> Answered<'_, v1::Owners> {
+    fn find_leftovers(
+        &self,
+        request: Request<v1::FindLeftoversRequest>,
+    ) -> Answered<'_, v1::FindLeftoversResponse> {
         Box::pin(async move {
-            let owners = read(request.into_inner().uids, "uids").map_err(Fault::from)?;
-            let uids = find_leftovers(&self.node, owners).iter().map(ToString::to_string).collect();
-            Ok(Response::new(v1::Owners { uids }))
+            let v1::FindLeftoversRequest { pool, owners } = request.into_inner();
+            let (pool, owners) =
+                (read(pool, "pool").map_err(Fault::from)?, read(owners, "owners").map_err(Fault::from)?);
+            let (leftovers, used_paths) = find_leftovers(&self.node, &pool, owners).unzip();
+            let (leftovers, used_paths) = (leftovers.map(Into::into), used_paths.unwrap_or_default());
+            Ok(Response::new(v1::FindLeftoversResponse { leftovers, used_paths }))
         })
     }
 }
@@ -135,6 +141,6 @@ impl AgentGate for Gate {
         session(Streaming<v1::FromAgent>) -> Self::SessionStream;
         tunnel(Streaming<v1::TunnelChunk>) -> Self::TunnelStream;
         certify_migration(v1::CertifyMigrationRequest) -> v1::MigrationCertificate;
-        find_leftovers(v1::Owners) -> v1::Owners;
+        find_leftovers(v1::FindLeftoversRequest) -> v1::FindLeftoversResponse;
     }
 }

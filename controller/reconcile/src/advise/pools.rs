@@ -59,7 +59,7 @@ mod tests {
                 luns: Vec::new(),
                 damage_met: None,
                 backups_version: String::new(),
-                leftovers: [].into(),
+                leftovers: None,
                 warnings: Vec::new(),
                 has_barrier: false,
                 is_server: false,

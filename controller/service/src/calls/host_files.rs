@@ -8,7 +8,7 @@ use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::Disk;
+use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{ErrorCode, Fault, Kind, Level};
 use dunlin_state::State;
 use dunlin_state::rights::Scope;
@@ -25,7 +25,7 @@ use crate::fault;
 /// Most hosts that are asked. A VM that is tied to no host needs the file on all of them anyway.
 const ASKED_MAX: usize = 16;
 /// Most bytes of the paths that a host checks before a deletion: some 20,000 paths, which fit in one message.
-const USED_PATHS_BYTES_MAX: usize = 1 << 20;
+pub(super) const USED_PATHS_BYTES_MAX: usize = 1 << 20;
 /// How long a host may take: its disk may have to spin up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -97,14 +97,18 @@ pub(super) async fn of_pool_here(
     files
 }
 
-/// The paths that VMs have now, in their processes, or at their next starts. Refuses a file that is one of them.
+/// The paths that a VM has now, in its process, or at its next start.
+pub(super) fn used_paths(vm: &Vm) -> impl Iterator<Item = &str> {
+    let built = vm.status.built.iter().flat_map(|built| &built.disks).filter_map(Disk::path);
+    vm.spec.paths().chain(vm.spec.next.iter().flat_map(|next| next.paths())).chain(built)
+}
+
+/// The same for all VMs. Refuses a file that is one of them.
 fn other_used_paths(state: &State, file: &Path) -> Result<Vec<String>, Fault> {
     let refusal = |code, why: &str| Fault::new(code, format!("{} cannot be deleted: {why}", file.display()));
     let mut paths = BTreeSet::new();
     for vm in state.vms() {
-        let built = vm.status.built.iter().flat_map(|built| &built.disks).filter_map(Disk::path);
-        let next = vm.spec.next.iter().flat_map(|next| next.paths());
-        for path in vm.spec.paths().chain(next).chain(built) {
+        for path in used_paths(vm) {
             if Path::new(path) == file {
                 return Err(refusal(ErrorCode::InUse, &format!("VM {} has it", vm.metadata.name)));
             }

@@ -101,7 +101,7 @@ fn hide_in_pool(state: &State, grants: &Grants, status: &mut PoolStatus) {
     // They may be of any project.
     if !grants.sees_all(Kind::Vm) {
         status.leftovers.clear();
-        status.hosts.values_mut().for_each(|seen| seen.leftovers.clear());
+        status.hosts.values_mut().for_each(|seen| seen.leftovers = None);
     }
 }
 

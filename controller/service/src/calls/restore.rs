@@ -78,7 +78,7 @@ pub(super) fn write(asked: &Restore, key: &str, state: &State, grants: &Grants) 
     let mut plan = Plan { state, grants, asked, backup, then, now, notes: Vec::new() };
     let mut write = match now {
         Some(vm) => plan.put_back(vm),
-        None => plan.make(),
+        None => plan.await_search().map(|()| plan.make())?,
     };
     if plan.can_tell() {
         write = plan.with_left_out_disks(write);

@@ -37,7 +37,7 @@ fn reports(fleet: &mut Fleet, free_mib: u64) {
         luns: Default::default(),
         damage_met: None,
         backups_version: String::new(),
-        leftovers: [].into(),
+        leftovers: None,
         warnings: Vec::new(),
         has_barrier: false,
         is_server: false,

@@ -36,7 +36,7 @@ fn fleet() -> Fleet {
         luns: Vec::new(),
         damage_met: None,
         backups_version: String::new(),
-        leftovers: [].into(),
+        leftovers: None,
         warnings: Vec::new(),
         has_barrier: false,
         is_server: false,

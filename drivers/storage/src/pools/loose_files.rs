@@ -57,7 +57,7 @@ fn refuse_managed(directory: &Path, data_dir: &Path) -> io::Result<()> {
 }
 
 /// The canonical paths of an image and of those on which it builds.
-fn chain(image: &Path) -> impl Iterator<Item = PathBuf> {
+pub(crate) fn chain(image: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let images = std::iter::successors(Some(image.to_owned()), |image| backing_file(image));
     images.take(CHAIN_MAX).filter_map(|image| image.canonicalize().ok())
 }

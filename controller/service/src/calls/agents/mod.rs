@@ -9,6 +9,7 @@ mod capabilities;
 mod certify;
 mod hello;
 mod host_session;
+mod leftovers;
 mod notify;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ pub use certify::{EndAsked, EndCertificate, certify_migration};
 pub use dunlin_reconcile::network_feed::Update;
 pub use hello::{Hello, Opened, open};
 pub use host_session::{End, HostSession, Order};
+pub use leftovers::find_leftovers;
 pub use notify::notify;
 
 use super::Node;
@@ -34,13 +36,4 @@ pub async fn successor(node: &Node) -> String {
         () = node.closing.cancelled() => false,
     };
     if known { node.leader_endpoint().unwrap_or_default() } else { String::new() }
-}
-
-/// Most leftovers of a pool that are reported: they are part of a host's state. Others follow once these are gone.
-const LEFTOVERS_MAX: usize = 100;
-
-/// Those owners of data in a storage pool that the cluster does not know.
-pub fn find_leftovers(node: &super::Node, owners: Vec<uuid::Uuid>) -> Vec<uuid::Uuid> {
-    let state = node.replica.read();
-    owners.into_iter().filter(|uid| state.is_unowned(*uid)).take(LEFTOVERS_MAX).collect()
 }

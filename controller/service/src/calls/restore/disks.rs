@@ -104,7 +104,7 @@ impl Plan<'_> {
     }
 
     /// Why no disk can be made in this pool. One that is new or in maintenance will be there soon.
-    fn why_gone(&self, name: &Name) -> Option<String> {
+    pub(super) fn why_gone(&self, name: &Name) -> Option<String> {
         let Some(pool) = self.state.pool_named(name) else { return Some(format!("pool {name} is gone")) };
         let hosts = self.state.hosts_of_pool(pool);
         let has_failed =

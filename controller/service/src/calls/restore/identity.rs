@@ -3,8 +3,10 @@
 //! It is by having the same uid. That is the UUID of its board and its instance ID for cloud-init, and schedules count backups by it.
 
 use dunlin_model::host::HostPhase;
+use dunlin_model::pool::Pool;
+use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::vm::Disk;
-use dunlin_model::{Kind, VmId};
+use dunlin_model::{ErrorCode, Fault, Kind, Level, VmId};
 
 use super::Plan;
 
@@ -30,9 +32,42 @@ impl Plan<'_> {
             return Some("the UUID of the original is in use");
         }
         // Its disks may be in a pool, from which it can be recovered. They would be deleted together with a copy that has its uid.
+        let may_be_there = |pool: &Pool| {
+            state.found_leftovers(pool).is_some_and(|found| {
+                found.owners.contains(&uid.0) && state.is_leftover(&pool.metadata.name, uid.0)
+                    || found.has_more && self.is_found() && self.then.pools().contains(&pool.metadata.name)
+            })
+        };
+        if state.pools().any(may_be_there) {
+            return Some(
+                "a pool has disks of the original; to keep its UUID, run `dunlin pool recover` before the restore",
+            );
+        }
         let is_copy = self.asked.name.as_ref().is_some_and(|name| name != self.backup.short_vm_name());
         (is_copy && self.is_found())
             .then_some("the backup was found in its pool, and the original may still exist")
+    }
+
+    /// Refuses, for the moment, while it is not known whether a pool that is new to the cluster has disks of the original.
+    pub(super) fn await_search(&self) -> Result<(), Fault> {
+        let state = self.state;
+        let is_restored = state.cluster().is_some_and(|cluster| cluster.status.restored_at.is_some());
+        let is_awaited = |pool: &&Pool| {
+            (pool.spec.adopt || is_restored)
+                && !pool.spec.local
+                && pool.spec.can(PoolVerb::Disks)
+                && state.found_leftovers(pool).is_none()
+                && self.why_gone(&pool.metadata.name).is_none()
+        };
+        let would_be_same = self.backup.status.vm.is_some_and(|uid| self.why_new(uid).is_none());
+        let matters = state.level() >= Level::LEFTOVERS && self.is_found() && would_be_same;
+        let mut pools = self.then.pools().into_iter().filter_map(|name| state.pool_named(name));
+        let Some(pool) = pools.find(is_awaited).filter(|_| matters) else { return Ok(()) };
+        let message = format!(
+            "pool {} may have disks of the original, and no host has searched it yet; wait, or restore under another name",
+            pool.metadata.name
+        );
+        Err(Fault::new(ErrorCode::Unavailable, message))
     }
 
     /// Was the backup found in its pool, rather than made by this cluster? Then the cluster has not deleted its VM either.
