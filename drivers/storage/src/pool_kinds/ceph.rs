@@ -8,6 +8,7 @@ pub mod daemons;
 mod foreign;
 mod images;
 pub(super) mod metadata;
+mod session;
 mod status;
 mod volumes;
 

@@ -3,7 +3,7 @@
 //! Errors have the kind `NotFound`, `AlreadyExists`, `PermissionDenied` or `TimedOut` where Ceph says so.
 
 use std::io::{self, ErrorKind};
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use dunlin_model::Secret;
@@ -156,6 +156,11 @@ impl Request {
         self
     }
 
+    /// Starts the program, with a pipe to its stdin.
+    pub(super) fn spawn(mut self) -> io::Result<Child> {
+        self.0.stdin(Stdio::piped()).spawn().map_err(|e| not_started(&e))
+    }
+
     /// Runs the program on this thread, for as long as Ceph responds to its requests.
     pub fn run_blocking(mut self) -> io::Result<Vec<u8>> {
         stdout_of(self.0.output().map_err(|e| not_started(&e))?)
@@ -182,7 +187,7 @@ fn timed_out() -> io::Error {
     )
 }
 
-fn stdout_of(output: Output) -> io::Result<Vec<u8>> {
+pub(super) fn stdout_of(output: Output) -> io::Result<Vec<u8>> {
     if output.status.success() {
         Ok(output.stdout)
     } else if output.status.code().is_none() {
@@ -198,7 +203,7 @@ fn stdout_of(output: Output) -> io::Result<Vec<u8>> {
 }
 
 /// `rados` exits with 1 whatever went wrong, so the message has to tell.
-fn error_of(stderr: &str) -> io::Error {
+pub(super) fn error_of(stderr: &str) -> io::Error {
     if stderr.contains("handle_auth_bad_method") || stderr.contains("failed to decode key") {
         return io::Error::other("Ceph refuses the user or its key");
     }
@@ -215,8 +220,14 @@ fn error_of(stderr: &str) -> io::Error {
     let has = |parts: &[&str]| parts.iter().any(|part| last.contains(part));
     let kind = match () {
         () if has(&["timed out", "failed to fetch mon config", "couldn't connect"]) => return timed_out(),
+        () if has(&["opening pool"]) && has(&["(2) No such", "does not exist"]) => {
+            let advice = "if it was renamed, set its new name, and stop and start the VMs that ran then: their disks hang";
+            return io::Error::other(format!("{last:.MESSAGE_CHARS_MAX$}; {advice}"));
+        }
         () if has(&["opening pool", "default pool"]) => ErrorKind::Other,
         () if has(&["(2) No such"]) => ErrorKind::NotFound,
+        // What `librbd.py` gets at once from a full pool, for which other programs wait.
+        () if has(&["(122) Disk quota", "(28) No space"]) => ErrorKind::TimedOut,
         () if has(&["(17) File exists"]) => ErrorKind::AlreadyExists,
         () if has(&["(1) Operation not", "(13) Permission"]) => ErrorKind::PermissionDenied,
         () => ErrorKind::Other,

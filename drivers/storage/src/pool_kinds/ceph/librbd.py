@@ -1,6 +1,7 @@
 """Works on RBD images. Unlike the program rbd, this works in a namespace of a full pool, and can stay connected.
 
-Arguments: USER POOL NAMESPACE VERB [IMAGE]. It prints JSON. Monitors and key are in CEPH_ARGS.
+Arguments: USER POOL NAMESPACE VERB [IMAGE [SNAPSHOT]]. It prints JSON. Monitors and key are in CEPH_ARGS.
+With `serve SECONDS` it reads such verbs as JSON lists, one per line, until none comes for that long.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import errno
 import json
 import os
+import select
 import sys
 from typing import Any, NoReturn
 
@@ -96,7 +98,7 @@ def remove_snapshot(pool: Any, name: str, snapshot: str) -> None:
 
 def remove(pool: Any, name: str) -> None:
     with rbd.Image(pool, name) as image:
-        snapshots = [one["name"] for one in image.list_snaps() if one["namespace"] == rbd.RBD_SNAP_NAMESPACE_TYPE_USER]
+        snapshots = user_snapshots(image)
         for snapshot in filter(image.is_protected_snap, snapshots):
             finish(error=f"its snapshot {snapshot} is protected; see `rbd snap unprotect`")
         for snapshot in snapshots:
@@ -116,9 +118,40 @@ def data_pool(pool: Any) -> str | None:
     return settings.get("rbd_default_data_pool") or None
 
 
-def main(user: str, pool_name: str, namespace: str, verb: str, *image: str) -> None:
+def clone(pool: Any, name: str, parent: str, snapshot: str, data_pool: str | None = None) -> None:
+    rbd.RBD().clone(pool, parent, snapshot, pool, name, data_pool=data_pool)
+
+
+def rename(pool: Any, name: str, to: str) -> None:
+    rbd.RBD().rename(pool, name, to)
+
+
+def serve(pool: Any, idle_s: str) -> None:
+    # Nobody reads it from here on.
+    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
+    while select.select([sys.stdin], [], [], int(idle_s))[0] and (line := sys.stdin.readline()):
+        try:
+            response = {"Ok": run(pool, *json.loads(line))}
+        except (rados.Error, rbd.Error) as error:
+            response = {"Err": describe(error)}
+        print(json.dumps(response), flush=True)
+
+
+def run(pool: Any, verb: str, *args: str) -> Any:
+    functions = (size, taken, used, read, watchers, clients, remove_snapshot, remove, data_pool, clone, rename, serve)
+    verbs: dict[str, Any] = {one.__name__: one for one in functions}
+    return {"list": rbd.RBD().list, **verbs}[verb](pool, *args)
+
+
+def describe(error: Exception) -> str:
+    number = getattr(error, "errno", None) or errno.EIO
+    return f"({number}) {os.strerror(number)}: {getattr(error, 'message', error)}"
+
+
+def main(user: str, pool_name: str, namespace: str, verb: str, *args: str) -> None:
     cluster = rados.Rados(rados_id=user, conffile="/dev/null")
     cluster.conf_parse_env()
+    cluster.conf_set("rbd_default_clone_format", "2")
     cluster.connect()
     try:
         pool = cluster.open_ioctx(pool_name)
@@ -128,12 +161,10 @@ def main(user: str, pool_name: str, namespace: str, verb: str, *image: str) -> N
     # Without this, every request that counts as a write waits for room. Releases of Ceph differ in its name.
     for name in ("set_osdmap_full_try", "set_full_try"):
         getattr(pool, name, lambda: None)()
-    verbs: dict[str, Any] = {one.__name__: one for one in (size, taken, watchers, clients, remove, data_pool)}
-    finish({"list": rbd.RBD().list, **verbs}[verb](pool, *image))
+    finish(run(pool, verb, *args))
 
 
 try:
     main(*sys.argv[1:])
 except (rados.Error, rbd.Error) as error:
-    number = getattr(error, "errno", None) or errno.EIO
-    finish(error=f"({number}) {os.strerror(number)}: {getattr(error, 'message', error)}")
+    finish(error=describe(error))

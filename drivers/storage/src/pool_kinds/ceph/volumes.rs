@@ -21,6 +21,7 @@ use serde::Deserialize;
 use uuid::Uuid;
 
 use super::client::{Client, Request, unless};
+use super::session;
 use crate::pools::{Pools, ceph_path};
 use crate::volumes::{
     ChangeTracking, ForeignImages, Holders, KeptImages, OnProgress, SnapshotMethod, Source, Volume,
@@ -32,7 +33,7 @@ pub(super) const DRAFT: &str = "+draft.";
 /// The snapshot of an image from which clones are made.
 const BASE: &str = "base";
 /// Ceph's defaults, spelled out because a cluster may have others.
-const FEATURES: &str = "layering,exclusive-lock,object-map,fast-diff,deep-flatten";
+pub(super) const FEATURES: &str = "layering,exclusive-lock,object-map,fast-diff,deep-flatten";
 /// For a volume with several writers, which would pass the lock back and forth.
 const SHAREABLE_FEATURES: &str = "layering,deep-flatten";
 /// Pause between probes of an image that is to be deleted and still has a client.
@@ -49,7 +50,7 @@ struct ImageClient {
     has_lock: bool,
 }
 
-fn image_of(path: &Path) -> &str {
+pub(super) fn image_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
@@ -74,7 +75,7 @@ impl VolumeVerbs for Rbd {
     }
 
     fn has(&self, path: &Path) -> io::Result<bool> {
-        Ok(unless(ErrorKind::NotFound, self.on_image("size", path).run_blocking())?.is_some())
+        Ok(unless(ErrorKind::NotFound, self.size_of(path))?.is_some())
     }
 
     fn is_open(&self, path: &Path) -> io::Result<bool> {
@@ -113,12 +114,13 @@ impl VolumeVerbs for Rbd {
     }
 
     async fn exists(&self, volume: &Volume) -> Result<bool, VolumeError> {
-        let size = unless(ErrorKind::NotFound, self.on_image("size", &volume.path).run().await);
-        Ok(size.map_err(|e| volume.io_error(e))?.is_some())
+        let path = volume.path.clone();
+        self.on_thread(move |rbd| rbd.has(&path)).await.map_err(|e| volume.io_error(e))
     }
 
     async fn size_bytes(&self, volume: &Volume) -> Result<Option<u64>, VolumeError> {
-        self.on_image("size", &volume.path).parsed().await.map(Some).map_err(|e| volume.io_error(e))
+        let path = volume.path.clone();
+        self.on_thread(move |rbd| rbd.size_of(&path)).await.map(Some).map_err(|e| volume.io_error(e))
     }
 
     fn snapshot(&self, volume: &LaunchDisk) -> SnapshotMethod {
@@ -174,11 +176,11 @@ impl VolumeVerbs for Rbd {
         let (from, to) = (draft.path.clone(), volume.path.clone());
         let publish = self.on_thread(move |rbd| {
             let _lock = lock;
-            match rbd.client().rbd(&["rename", &rbd.spec(&from), &rbd.spec(&to)]).run_blocking() {
+            match session::request(&rbd.0, &["rename", image_of(&from), image_of(&to)]) {
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => rbd.delete(&from),
                 // Another attempt has replaced this draft, and finished first.
                 Err(error) if error.kind() == ErrorKind::NotFound && rbd.has(&to)? => Ok(()),
-                renamed => renamed.map(drop),
+                renamed => renamed,
             }
         });
         publish.await.map_err(|e| volume.io_error(e))
@@ -246,12 +248,17 @@ impl Rbd {
         images.iter().try_fold(false, |found, image| Ok(found || self.is_open(Path::new(image))?))
     }
 
+    /// Bytes. It blocks.
+    fn size_of(&self, path: &Path) -> io::Result<u64> {
+        session::request(&self.0, &["size", image_of(path)])
+    }
+
     fn on_image(&self, verb: &str, path: &Path) -> Request {
         self.client().librbd(&[verb, image_of(path)])
     }
 
     /// Runs `rbd` to create an image.
-    async fn run_creation(&self, args: &[&str]) -> io::Result<()> {
+    pub(super) async fn run_creation(&self, args: &[&str]) -> io::Result<()> {
         let data_pool = self.0.data_pool.iter().flat_map(|pool| ["--data-pool", pool]);
         self.client().rbd(&args.iter().copied().chain(data_pool).collect::<Vec<_>>()).run().await.map(drop)
     }
@@ -264,15 +271,18 @@ impl Rbd {
     }
 
     async fn create_clone(&self, draft: &Volume, image: &Path) -> io::Result<()> {
-        let (client, base, spec) =
-            (self.client(), format!("{}@{BASE}", self.spec(image)), self.spec(&draft.path));
-        let args = ["clone", "--rbd-default-clone-format", "2", &base, &spec];
-        let clone = || self.run_creation(&args);
-        if unless(ErrorKind::NotFound, clone().await)?.is_none() {
-            unless(ErrorKind::AlreadyExists, client.rbd(&["snap", "create", &base]).run().await)?;
-            clone().await?;
-        }
-        Ok(())
+        let (draft, image) = (draft.path.clone(), image.to_owned());
+        self.on_thread(move |rbd| {
+            let args = ["clone", image_of(&draft), image_of(&image), BASE];
+            let args: Vec<&str> = args.into_iter().chain(rbd.0.data_pool.as_deref()).collect();
+            if unless(ErrorKind::NotFound, session::request::<()>(&rbd.0, &args))?.is_some() {
+                return Ok(());
+            }
+            let snapshot = rbd.client().rbd(&["snap", "create", &format!("{}@{BASE}", rbd.spec(&image))]);
+            unless(ErrorKind::AlreadyExists, snapshot.run_blocking())?;
+            session::request(&rbd.0, &args)
+        })
+        .await
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
