@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use dunlin_tests::ceph::Ceph;
 use dunlin_tests::{Fleet, FleetOptions, Ring, eventually, pool};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::backup::{back_up_to, no_snapshot_is_left};
 use crate::snapshot::{last, later};

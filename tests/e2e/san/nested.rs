@@ -215,6 +215,9 @@ fn a_lun_is_refused_wiped_and_adopted_while_agents_are_killed() -> anyhow::Resul
     writes_on(&site)?;
     let written = last(&site.fleet)?;
     site.ok("vm destroy web --wait")?;
+    first.before_lvm("")?;
+    site.ok("template create site --vm web")?;
+    first.until("grep -aq template.json /dev/dunlin_*/documents")?;
 
     let next = Site::start(&[second])?;
     refused(&next, WWID, "belongs to another cluster")?;
@@ -224,9 +227,16 @@ fn a_lun_is_refused_wiped_and_adopted_while_agents_are_killed() -> anyhow::Resul
     next.ok("vm start web --wait")?;
     ensure!(next.resumed_at("web", 2)? > written);
     next.ok("vm delete web --wait")?;
+    next.ok("vm create copy --template site --start --wait")?;
+    ensure!(next.resumed_at("copy", 2)? > written);
+    next.ok("vm delete copy --wait")?;
+    next.ok("template delete site")?;
     second.until(IS_EMPTY)?;
     next.until_shown("pool delete san", "pool san deleted")?;
-    second.until("! ls /dev/mapper/dunlin* && sg_persist -nk /dev/sda | grep -q 'NO registered'")
+    second.until("! ls /dev/mapper/dunlin* && sg_persist -nk /dev/sda | grep -q 'NO registered'")?;
+    site.ok("pool adopt san --wait")?;
+    site.await_pool(1)?;
+    site.ok("vm create back --mem-mib 32 --disk pool=san,size=8 --start --wait").map(drop)
 }
 
 /// The volume group is made larger than the device, as it is when only another host has rescanned a LUN that has grown.

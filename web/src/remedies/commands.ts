@@ -109,6 +109,7 @@ export const EQUIVALENTS: Record<string, Equivalent> = {
   pool: tab("Pool", "Pool details"),
   "volume grow": action("Volume", "Grow"),
   "volume move": action("Volume", "Move"),
+  "image move": page("Images", "/images", "Image"),
   "volume delete": action("Volume", "Delete", "delete"),
   volume: page("Volumes", "/storage/volumes", "Volume"),
 

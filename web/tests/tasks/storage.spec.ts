@@ -1,6 +1,6 @@
 // An admin's everyday tasks with pools, volumes and backups.
 
-import { cpSync, mkdirSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { expect, type Page } from "@playwright/test";
 import { button, choose, fill, link, logIn, row, send, submit, test, visit } from "../browser";
 import { addUser, CLUSTER, dunlin, json, PASSWORD } from "../cluster";
