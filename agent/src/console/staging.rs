@@ -49,7 +49,7 @@ impl Staging {
         };
         self.save_record(upload).await?;
         let file = DiskFile::new(upload.target.clone(), upload.format);
-        let written = self.destination(upload)?.write(&file, 0, &progress).await;
+        let written = self.destination(upload)?.import(&file, &progress).await;
         let own_folder = self.volume.map(|_| self.folder.clone());
         durable::on_own_thread(move || {
             own_folder.map_or_else(|| durable::remove(&file.path), |own| durable::remove_folder(&own))

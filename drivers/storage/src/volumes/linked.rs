@@ -83,7 +83,7 @@ impl Volumes {
             Source::Volume(volume) => volume.disk_file(),
             Source::Empty(_) | Source::Overlay { .. } => return Err(VolumeError::NoImage(name.clone())),
         };
-        kept.write(&from, 0, &|percent| tell(format!("storing image {name} in its storage pool: {percent}%")))
+        kept.import(&from, &|percent| tell(format!("storing image {name} in its storage pool: {percent}%")))
             .await
             .map(drop)
     }

@@ -1,18 +1,22 @@
 //! Copies a disk into a volume of any kind of pool, by its content. Snapshots do not come along.
 
+use std::io;
 use std::sync::Arc;
 
 use dunlin_drivers::DriverError;
+use dunlin_drivers::disk_file::{self, Kind};
 use dunlin_drivers::hypervisor::OnPercent;
 use dunlin_drivers::qemu::DiskFile;
 use dunlin_model::desired::PoolOrder;
+use dunlin_model::image::ImageFormat;
+use dunlin_model::vm::DiskFormat;
 use dunlin_model::{Name, VmId};
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{OnProgress, Source, Volume, VolumeError, VolumeVerbs, Volumes};
-use crate::DirLock;
 use crate::pools::Pools;
+use crate::{DirLock, durable};
 
 /// Writes a draft with the content of a disk. A bandwidth of 0 is unlimited.
 pub(crate) async fn convert(
@@ -105,6 +109,25 @@ impl Destination {
         let draft = self.draft(size_bytes).await?;
         fill((from, &draft.volume), bandwidth_mib_s, progress).await?;
         self.publish(draft).await.map(|()| size_bytes)
+    }
+
+    /// The same for a file that a user has brought. Block storage names an image by the hash of that file alone. So a qcow2 that is declared
+    /// raw would take the place of the disk in it, for everybody who imports the same file.
+    pub async fn import(&self, from: &DiskFile, progress: OnProgress<'_>) -> Result<u64, VolumeError> {
+        if self.image_in.is_some() && from.format == DiskFormat::Raw && from.network.is_none() {
+            let file = from.path.clone();
+            let kind = durable::in_time(move || disk_file::kind_by_head(&file)).await;
+            if let Kind::Disk(format @ (ImageFormat::Qcow2 | ImageFormat::Vmdk)) =
+                kind.map_err(|e| self.volume.io_error(e))?
+            {
+                let why = format!(
+                    "a {} file cannot be kept as a raw image in Ceph or on a SAN; import it in its own format",
+                    format.as_str()
+                );
+                return Err(self.volume.io_error(io::Error::new(io::ErrorKind::InvalidData, why)));
+            }
+        }
+        self.write(from, 0, progress).await
     }
 
     /// Creates the volume on an image that Dunlin has not made, without copying that.
