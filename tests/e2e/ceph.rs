@@ -155,6 +155,13 @@ mod long {
         let iso = ceph.file("cd.iso");
         std::fs::write(&iso, [7; 4096])?;
         fleet.line(&format!("image import cd {iso} --pool ceph --format raw"))?;
+        let qcow2 = ceph.file("disk.qcow2");
+        ceph.admin(&format!("qemu-img create -f qcow2 {qcow2} 8M"))?;
+        let refused = fleet
+            .line(&format!("image import raw {qcow2} --pool ceph --format raw"))
+            .err()
+            .context("it is kept")?;
+        ensure!(format!("{refused:#}").contains("cannot be kept as a raw image"), "{refused:#}");
         for (option, problem) in [
             ("--cd image:cd", "only be used for disks"),
             ("--driver test --disk pool=ceph,size=8", "cannot open"),
@@ -183,6 +190,8 @@ mod long {
         ))?;
         ceph.admin("ceph osd pool set-quota vms max_bytes 1")?;
         shows(&fleet, &["doctor"], "POOL_FULL")?;
+        let refused = fleet.line("vm migrate kept --pool backups --wait").err().context("it has moved")?;
+        ensure!(format!("{refused:#}").contains("while pool ceph is full"), "{refused:#}");
         fleet.line("snapshot delete first --wait")?;
         fleet.line("vm delete old --wait")?;
         fleet.line("vm delete kept --wait")?;
@@ -253,6 +262,14 @@ mod long {
         fleet.line("template create site --vm web")?;
         fleet.line("template move site --pool backups")?;
         ceph.admin("for one in $(rbd list vms/dunlin | grep ^image); do rbd snap purge vms/dunlin/$one; rbd remove vms/dunlin/$one; done")?;
+        let image = fleet.json(&["template", "show", "site"])?["spec"]["versions"][0]["images"][0].take();
+        let sha256 =
+            fleet.json(&["image", "show", image.as_str().context("no image")?])?["spec"]["sha256"].take();
+        let other = format!("vms/dunlin/image.{}", sha256.as_str().context("no hash")?);
+        ceph.admin(&format!("rbd create --size 1 {other}"))?;
+        let refused = fleet.line("template move site --pool ceph").err().context("it has moved")?;
+        ensure!(format!("{refused:#}").contains(&format!("{other} has 1048576 bytes")), "{refused:#}");
+        ceph.admin(&format!("rbd remove {other}"))?;
         fleet.line("template move site --pool ceph")?;
         fleet.line("pool delete backups")?;
         fleet.line("vm create copy --template site --start --wait")?;

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use dunlin_model::capabilities::HostPool;
 use dunlin_model::desired::{ActOrder, DiskMoveOrder};
 use dunlin_model::vm::Disk;
 use dunlin_model::{Name, VmId};
@@ -132,13 +133,22 @@ impl Host {
         Ok(())
     }
 
-    /// Refuses storage that has no room for the copy of the disk with this file.
+    /// Refuses storage that has no room for the copy of the disk with this file, and a Ceph pool that is too full to be read.
     pub(crate) async fn refuse_full(
         &self,
         file: &Path,
         disk: &Disk,
         to: Option<&Name>,
     ) -> Result<(), String> {
+        if let Some(pool) = disk
+            .pool
+            .as_ref()
+            .filter(|pool| self.pools.seen.borrow().get(*pool).is_some_and(HostPool::is_full_in_ceph))
+        {
+            return Err(format!(
+                "QEMU cannot open images while pool {pool} is full; delete something there, or raise its quota"
+            ));
+        }
         let Some(needs) = self.taken_bytes(file, disk).await? else { return Ok(()) };
         let needs_mib = needs >> 20;
         let folder = match to {

@@ -349,6 +349,12 @@ pub struct Lun {
 }
 
 impl HostPool {
+    /// Does Ceph hold back the requests for this pool? Its warning alone may be about another.
+    #[must_use]
+    pub fn is_full_in_ceph(&self) -> bool {
+        self.free_mib == 0 && self.warnings.iter().any(|warning| warning.ends_with("POOL_FULL"))
+    }
+
     /// An empty report about a pool.
     #[must_use]
     pub const fn new(uid: PoolId) -> Self {

@@ -102,6 +102,9 @@ fn look_at_room(state: &State, pool: &Pool, found: &mut Vec<Finding>) {
             PoolKind::San(_) => {
                 "new disks and snapshots are refused when it is full: grow its LUN, or delete or move disks"
             }
+            PoolKind::Ceph(_) => {
+                "VMs halt when it is full, and nothing can move out then: delete VMs, volumes or snapshots there, or enlarge it"
+            }
             _ => {
                 "VMs halt when it is full: delete volumes or snapshots there, delete backups and run `dunlin pool reclaim`, enlarge it, or move disks to another pool (`dunlin pool drain`)"
             }

@@ -71,8 +71,13 @@ pub(crate) fn new_place(pool: &Path) -> io::Result<PathBuf> {
 /// Gives a complete qcow2 its path, durably. If the same image is there, it is replaced: it may be about to be removed, because nobody
 /// needed it.
 pub fn renew(beside: &Path, pool: &Path, sha256: &str) -> io::Result<()> {
+    replace(beside, &pool.join(IMAGES).join(format!("{sha256}.{}", DiskFormat::Qcow2.as_str())))
+}
+
+/// The same for a file of any format, by its path.
+pub(crate) fn replace(beside: &Path, base: &Path) -> io::Result<()> {
     refresh(beside)?;
-    durable::settle(beside, &pool.join(IMAGES).join(format!("{sha256}.{}", DiskFormat::Qcow2.as_str())))
+    durable::settle(beside, base)
 }
 
 /// Gives an uploaded image its path, durably, unless the same image is there by now.

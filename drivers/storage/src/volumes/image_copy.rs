@@ -1,6 +1,6 @@
 //! Copies an image from one storage pool to another, whatever their kinds.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use dunlin_model::Name;
@@ -31,7 +31,8 @@ impl Volumes {
         Ok(bytes.map(|bytes| (volume, bytes)))
     }
 
-    /// Writes the image, whose data `from` has, to a pool. Dropping the call cancels it.
+    /// Writes the image, whose data `from` has, to a pool. A file that is there is replaced, and linked disks keep that. Dropping the call
+    /// cancels it.
     pub async fn copy_image(
         &self,
         pools: &Pools,
@@ -40,22 +41,29 @@ impl Volumes {
         progress: OnProgress<'_>,
     ) -> Result<(), VolumeError> {
         if let Some(kept) = self.kept_image(pools, to, &image.sha256)? {
-            return kept.write(&from.disk_file(), 0, progress).await.map(drop);
+            return kept.import(&from.disk_file(), progress).await.map(drop);
         }
         let (files, file) = (Files::default(), file_of(pools, to, image)?);
-        let draft = Volume { path: with_file(&file, bases::half_made).await?, ..file.clone() };
-        let written = match pools.is_block_storage(from.disk.pool.as_ref()) {
-            true => convert(&files, (&from.disk_file(), &draft), 0, progress).await,
+        let unfinished = Unfinished(with_file(&file, bases::half_made).await?);
+        let draft = Volume { path: unfinished.0.clone(), ..file.clone() };
+        match pools.is_block_storage(from.disk.pool.as_ref()) {
+            true => convert(&files, (&from.disk_file(), &draft), 0, progress).await?,
             // Byte for byte: it may be a kernel.
-            false => files.copy(from, &draft, 0, progress).await,
-        };
-        if let Err(error) = written {
-            // A sweep removes it otherwise.
-            let _ = with_file(&draft, |path: &Path| durable::remove(path)).await;
-            return Err(error);
+            false => files.copy(from, &draft, 0, progress).await?,
         }
-        let (beside, base) = (draft.path, file.path.clone());
-        durable::on_own_thread(move || bases::keep(&beside, &base)).await.map_err(|e| file.io_error(e))
+        let base = file.path.clone();
+        durable::on_own_thread(move || bases::replace(&draft.path, &base)).await.map_err(|e| file.io_error(e))
+    }
+}
+
+/// Removes a file unless it has been renamed. That of an agent which is killed is left to the next sweep.
+struct Unfinished(PathBuf);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.0);
+        // Its storage may hang.
+        drop(std::thread::Builder::new().spawn(move || durable::remove(&path)));
     }
 }
 

@@ -412,7 +412,7 @@ impl Steps {
         match result {
             Ok(made) => self.progress(TaskPhase::Succeeded, 100, made).await,
             Err(Stop::Cancelled) if matches!(self.task.spec.act, Act::MoveImages { .. }) => {
-                self.progress(TaskPhase::Cancelled, 0, "the images that had moved stay in their new pool")
+                self.progress(TaskPhase::Cancelled, 0, "with the images that had moved in their new pool")
                     .await
             }
             Err(Stop::Cancelled) => self.progress(TaskPhase::Cancelled, 0, "nothing was made").await,
