@@ -234,6 +234,8 @@ test("copy a backup to another pool", async ({ page }) => {
 test("follow the pool of another cluster, take it over and forget it", async ({ page }) => {
   await addPool(page, "theirs");
   await complete(page, ["Actions for theirs", "Forget"]);
+  // A table keeps its rows in place while the pointer is over it.
+  await page.mouse.move(0, 0);
   await expect(row(page, "theirs")).toBeHidden();
   const Path = `${CLUSTER}/theirs`;
   const fields = { Name: "theirs", Kind: "directory", Path, "Only read the backups of another cluster": true };
