@@ -225,8 +225,8 @@ fn clear(pool: &Pool, records: &Records, folder: &dyn Folder, owner: &Owner) -> 
     match pool_record::load_from(folder, owner.file())? {
         // An empty folder may just have been made for a disk that comes.
         None => return Ok(()),
-        // Another host has written a newer one: there is a disk again.
-        Some(Ok(there)) if there.cluster == pool.cluster && there.revision > records.revision => {
+        // Another host has written a newer one: there is a disk again. Or it is that of an original, which may yet be recovered.
+        Some(Ok(there)) if there.cluster != pool.cluster || there.revision > records.revision => {
             return Ok(());
         }
         Some(_) => {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use dunlin_model::fnv::Fnv;
 use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_leftovers::Leftovers;
@@ -28,7 +29,7 @@ impl State {
             && !is_named()
     }
 
-    /// Is all that the VM can have in the pool the old or partial copy of a disk that was moved?
+    /// Has the VM no use for the pool? Its data there is from an interrupted move, or from the original of a restored VM.
     fn has_left(&self, vm: &Vm, pool: &Name) -> bool {
         let status = &vm.status;
         let mut snapshots = self.snapshots_of(vm.metadata.uid).filter_map(|one| one.status.vm_spec.as_ref());
@@ -36,8 +37,7 @@ impl State {
         // Since the backup of a restored cluster the disks may have moved back.
         let is_sure =
             status.restored_disks.is_empty() && status.unsure_disks.is_empty() && !self.is_unconfirmed(vm);
-        status.left_in.contains(pool)
-            && is_sure
+        is_sure
             && !self.active_tasks().any(|task| task.spec.uid == vm.metadata.uid.0)
             && !vm.spec.pools().contains(pool)
             && !vm.spec.next.iter().any(|next| next.pools().contains(pool))
@@ -45,6 +45,28 @@ impl State {
             && !status.kept_in_pools.values().any(|kept| kept.pool == *pool)
             && status.earlier_boot_disk.iter().all(|earlier| earlier.pool.as_ref() != Some(pool))
             && !snapshots.any(|then| then.pools().contains(pool))
+    }
+
+    /// Refuses a disk in a pool that has those of a restored VM's original. They would be hidden, and deleted with the VM.
+    pub(crate) fn refuse_hiding(&self, vm: &Vm, pool: &Pool) -> Result<(), Rejected> {
+        let (uid, name) = (vm.metadata.uid.0, &pool.metadata.name);
+        let is_found = self.found_leftovers(pool).is_some_and(|found| found.owners.contains(&uid));
+        if !is_found || vm.status.left_in.contains(name) || !self.is_leftover(name, uid) {
+            return Ok(());
+        }
+        let message = format!(
+            "pool {name} has other disks with the UID of VM {}; see `dunlin pool leftovers`",
+            vm.metadata.name
+        );
+        Err(Rejected::new(ErrorCode::WrongState, message))
+    }
+
+    /// The paths that VMs have, and a hash that changes with them.
+    #[must_use]
+    pub fn used_paths(&self) -> (BTreeSet<&str>, u64) {
+        let paths: BTreeSet<&str> = self.vms().flat_map(paths_of).collect();
+        let hash = paths.iter().fold(Fnv(0), |hash, path| hash.with(path.as_bytes()).with(&[0]));
+        (paths, hash.0)
     }
 
     /// The result of the last search of a pool. None: there is none yet.
@@ -61,6 +83,12 @@ impl State {
     }
 }
 
+/// The paths that a VM has now, in its process, or at its next start. They may lead to any file, by links and backing files.
+pub fn paths_of(vm: &Vm) -> impl Iterator<Item = &str> {
+    let built = vm.status.built.iter().flat_map(|built| &built.disks).filter_map(Disk::path);
+    vm.spec.paths().chain(vm.spec.next.iter().flat_map(|next| next.paths())).chain(built)
+}
+
 /// Has the hosts remove leftovers like the data of deleted objects. The task has ended at once.
 pub(crate) fn remove(
     draft: &mut Draft,
@@ -71,7 +99,9 @@ pub(crate) fn remove(
 ) -> Result<(), Rejected> {
     act::refuse_kind(spec, Kind::Pool)?;
     let pool = draft.take::<Pool>(PoolId(spec.uid))?;
-    let in_use = draft.state.found_leftovers(&pool).map(|found| found.in_use.clone()).unwrap_or_default();
+    let Leftovers { in_use, paths_hash, .. } =
+        draft.state.found_leftovers(&pool).cloned().unwrap_or_default();
+    let is_outdated = !pool.spec.kind().is_block_storage() && paths_hash != draft.state.used_paths().1;
     let (found, pool) = (draft.state.leftovers(&pool), pool.metadata.name);
     if let Some(other) = owners.difference(&found).next() {
         let problem = format!("{other} is not a leftover in pool {pool}");
@@ -80,12 +110,16 @@ pub(crate) fn remove(
     for owner in owners {
         let is_open =
             || "a guest has it open, or a link or backing file of a VM's disk leads to it".to_owned();
-        if let Some(user) =
-            possible_user(draft.state, *owner).or_else(|| in_use.contains(owner).then(is_open))
+        if let Some(user) = possible_user(draft.state, *owner)
+            .or_else(|| (in_use.contains(owner) && !is_outdated).then(is_open))
         {
             return Err(Rejected::new(ErrorCode::InUse, format!("cannot remove {owner}: {user}")));
         }
         pool::discard(draft, *owner, &[pool.clone()].into());
+    }
+    if is_outdated {
+        let message = format!("the paths of VMs have changed, and pool {pool} is being searched again");
+        return Err(Rejected::new(ErrorCode::Unavailable, message));
     }
     let message = format!("the hosts remove the data of {} objects", owners.len());
     task::begin(draft, uid, name, TaskSpec { name: pool, ..spec.clone() }, None)?;

@@ -22,4 +22,6 @@ pub struct Leftovers {
     /// The search has found more than these.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_more: bool,
+    /// A hash of the paths that VMs had at the search. 0 without leftovers.
+    pub paths_hash: u64,
 }

@@ -124,6 +124,11 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
     fleet.line("vm set user --remove-disk vda")?;
     refuses(&fleet, &format!("pool leftovers nas --remove {old}"), "has it by its path")?;
     fleet.line("vm delete user --wait")?;
+    let link = fleet.scratch().join("link");
+    std::os::unix::fs::symlink(folder.join(format!("volumes/{old}/vda.qcow2")), &link)?;
+    fleet.line(&format!("vm create user --mem-mib 64 --disk path={},format=qcow2", link.display()))?;
+    refuses(&fleet, &format!("pool leftovers nas --remove {old}"), "a link or backing file")?;
+    fleet.line("vm delete user --wait")?;
     fleet.line(&format!("pool leftovers nas --remove {old}"))?;
     eventually("it is removed", FOLLOW_LIMIT, || {
         let is_gone = !folder.join("volumes").join(&old).exists();
@@ -137,12 +142,19 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
 #[test]
 fn real_qemu_a_template_moves_out_of_a_pool() -> anyhow::Result<()> {
     let fleet = cluster()?;
-    for name in ["old", "new"] {
-        pool::share(&fleet, name, 1)?;
-    }
+    let (_, new) = (pool::share(&fleet, "old", 1)?, pool::share(&fleet, "new", 1)?);
     fleet.line("vm create web --mem-mib 64 --disk size=8,pool=old --start --wait")?;
     fleet.line("template create site --vm web")?;
     fleet.line("vm create before --template site --start --wait")?;
+    fleet.line("template move site --pool new")?;
+    // A damaged copy at the target is replaced.
+    fleet.line("template move site --pool old")?;
+    for file in std::fs::read_dir(new.join("images"))? {
+        let path = file?.path();
+        if path.extension().is_some_and(|extension| extension == "qcow2") {
+            std::fs::write(path, "damaged")?;
+        }
+    }
     fleet.line("template move site --pool new")?;
     fleet.line("vm create after --template site --start --wait")?;
     let disk = &fleet.json(&["vm", "disks", "after"])?[0];
@@ -159,6 +171,28 @@ mod long {
     use dunlin_tests::s3::READER_KEY;
 
     use super::*;
+
+    /// The VM is restored before the pool with its disk is adopted, and so has the UID of its original.
+    #[test]
+    fn real_qemu_a_restored_vm_does_not_hide_its_original() -> anyhow::Result<()> {
+        let (lost, fleet) = (cluster()?, cluster()?);
+        let [disks, backups] = [pool::share(&lost, "nas", 1)?, pool::share(&lost, "backups", 1)?];
+        lost.line("vm create web --mem-mib 64 --disk size=8,pool=nas --start --wait")?;
+        lost.line("vm destroy web --wait")?;
+        lost.line("vm backup web --pool backups --wait")?;
+        let uid = lost.vm("web")?.metadata.uid.to_string();
+        fleet.line(&format!("pool create backups --path {} --adopt --wait", backups.display()))?;
+        fleet.line("pool verify backups --wait")?;
+        fleet.line("vm restore web --backup latest --start --wait")?;
+        fleet.line(&format!("pool create nas --path {} --adopt --wait", disks.display()))?;
+        doctor_says(&fleet, "data of 1 VMs or volumes")?;
+        refuses(&fleet, "vm migrate web --pool nas --wait", "has other disks with the UID")?;
+        refuses(&fleet, "vm set web --add-disk size=8,pool=nas", "has other disks with the UID")?;
+        fleet.line("vm delete web --wait")?;
+        fleet.line("pool recover nas --wait")?;
+        assert_eq!(fleet.vm("web")?.metadata.uid.to_string(), uid);
+        fleet.line("vm start web --wait").map(drop)
+    }
 
     #[test]
     fn real_qemu_a_follower_restores_while_the_owner_prunes() -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
 //! Reports the data in a storage pool that no object of the cluster owns. Only the pool's keeper looks for it.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::{Name, PoolId};
 use dunlin_storage::durable;
 use dunlin_storage::pool_search::{in_use, owners_of_disks};
+use futures_util::future::OptionFuture;
 
 use super::RETRY_INTERVAL;
 use crate::cluster_images::find_leftovers;
@@ -18,6 +20,8 @@ use crate::host::Host;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(600);
 /// The same while a leftover is in use, which keeps it from being removed.
 const IN_USE_INTERVAL: Duration = Duration::from_secs(30);
+/// How soon a new path of a VM is noticed while there are leftovers. Clients repeat a removal for longer than that.
+const PATHS_INTERVAL: Duration = Duration::from_secs(3);
 /// How soon a pool is searched once it is ready. Restores of VMs wait for the first search.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest wait for the leader, which only looks the UIDs up.
@@ -26,27 +30,21 @@ const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// Ends with the pool.
 pub(super) async fn watch(host: Arc<Host>, name: Name, uid: PoolId) {
     let (mut marks, mut orders) = (host.pools.catalogs.subscribe(), host.pools.orders.subscribe());
-    let (mut searched, mut pause) = (None, Box::pin(host.environment.timer.sleep(SEARCH_INTERVAL)));
+    let (mut searched, mut searching) = (None, None);
     loop {
         let is_keeper = marks.borrow_and_update().contains_key(&name);
         let order = orders.borrow_and_update().by_name.get(&name).filter(|order| order.uid == uid).cloned();
         let Some(order) = order else { return };
         let due = is_keeper.then_some((order.prepared_by, order.restored_at));
         if std::mem::replace(&mut searched, due) != due {
-            if is_keeper {
-                pause.set(host.environment.timer.sleep(report(&host, &name, order).await));
-            } else {
-                host.pools.note_leftovers(&name, None);
-            }
+            host.pools.note_leftovers(&name, None);
+            searching = is_keeper.then(|| Box::pin(report(&host, &name)));
         }
         let changed = tokio::select! {
             biased;
             changed = marks.changed() => changed,
             changed = orders.changed() => changed,
-            () = &mut pause, if is_keeper => {
-                searched = None;
-                Ok(())
-            }
+            Some(never) = OptionFuture::from(searching.as_mut()) => match never {},
         };
         if changed.is_err() {
             return;
@@ -54,23 +52,38 @@ pub(super) async fn watch(host: Arc<Host>, name: Name, uid: PoolId) {
     }
 }
 
-/// Returns the time until the next search.
-async fn report(host: &Host, name: &Name, order: PoolOrder) -> Duration {
-    if host.pools.ready(name).is_err() {
-        return READY_INTERVAL;
-    }
-    match search(host, name, order).await {
-        Ok(found) => {
-            host.pools.note_leftovers(name, found.as_ref());
-            if found.is_some_and(|found| !found.in_use.is_empty()) {
-                IN_USE_INTERVAL
-            } else {
-                SEARCH_INTERVAL
+async fn report(host: &Host, name: &Name) -> Infallible {
+    let timer = &host.environment.timer;
+    loop {
+        let Ok(order) = host.pools.ready(name) else {
+            timer.sleep(READY_INTERVAL).await;
+            continue;
+        };
+        let found = match search(host, name, order).await {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::debug!(pool = %name, %error, "could not search a pool for leftovers");
+                timer.sleep(RETRY_INTERVAL).await;
+                continue;
             }
-        }
-        Err(error) => {
-            tracing::debug!(pool = %name, %error, "could not search a pool for leftovers");
-            RETRY_INTERVAL
+        };
+        host.pools.note_leftovers(name, found.as_ref());
+        let found = found.unwrap_or_default();
+        let interval = if found.in_use.is_empty() { SEARCH_INTERVAL } else { IN_USE_INTERVAL };
+        host.environment.within(interval, until_paths_change(host, name, &found)).await;
+    }
+}
+
+/// Nothing can be removed from a directory after such a change, until the next search.
+async fn until_paths_change(host: &Host, name: &Name, found: &Leftovers) {
+    if found.owners.is_empty() || host.pools.is_block_storage(Some(name)) {
+        return std::future::pending().await;
+    }
+    loop {
+        host.environment.timer.sleep(PATHS_INTERVAL).await;
+        let now = find_leftovers(&host.controllers, name, &found.owners).await.ok().flatten();
+        if now.is_some_and(|(now, _)| now.paths_hash != found.paths_hash) {
+            return;
         }
     }
 }

@@ -8,10 +8,9 @@ use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::rights::Verb;
-use dunlin_model::vm::{Disk, Vm};
 use dunlin_model::{ErrorCode, Fault, Kind, Level};
-use dunlin_state::State;
 use dunlin_state::rights::Scope;
+use dunlin_state::{State, paths_of};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
@@ -97,18 +96,12 @@ pub(super) async fn of_pool_here(
     files
 }
 
-/// The paths that a VM has now, in its process, or at its next start.
-pub(super) fn used_paths(vm: &Vm) -> impl Iterator<Item = &str> {
-    let built = vm.status.built.iter().flat_map(|built| &built.disks).filter_map(Disk::path);
-    vm.spec.paths().chain(vm.spec.next.iter().flat_map(|next| next.paths())).chain(built)
-}
-
-/// The same for all VMs. Refuses a file that is one of them.
+/// The paths that VMs have now, in their processes, or at their next starts. Refuses a file that is one of them.
 fn other_used_paths(state: &State, file: &Path) -> Result<Vec<String>, Fault> {
     let refusal = |code, why: &str| Fault::new(code, format!("{} cannot be deleted: {why}", file.display()));
     let mut paths = BTreeSet::new();
     for vm in state.vms() {
-        for path in used_paths(vm) {
+        for path in paths_of(vm) {
             if Path::new(path) == file {
                 return Err(refusal(ErrorCode::InUse, &format!("VM {} has it", vm.metadata.name)));
             }

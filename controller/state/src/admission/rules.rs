@@ -151,7 +151,7 @@ fn pools(c: &Candidate<'_>) -> Vec<Problem> {
         if c.spec.disks[at].volume().is_none() {
             pool.spec.refuse_without(PoolVerb::Disks, &site.to_string(), name)?;
         }
-        Ok(())
+        c.subject.now.map_or(Ok(()), |vm| c.state.refuse_hiding(vm, pool))
     };
     c.references(Kind::Pool).flat_map(|reference| problem(check(reference))).collect()
 }

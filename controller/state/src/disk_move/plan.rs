@@ -220,6 +220,7 @@ fn refuse_taken_out(moved: &Moved<'_>) -> Result<(), Rejected> {
 fn refuse_pool(state: &State, moved: &Moved<'_>, to: &Name) -> Result<(), Rejected> {
     let pool = state.find::<Pool>(to)?;
     pool.spec.refuse_without(PoolVerb::Moves, "spec.act.pool", to)?;
+    moved.vm.iter().try_for_each(|vm| state.refuse_hiding(vm, pool))?;
     if let Some(volume) = moved.volume.filter(|volume| volume.spec.pool != *to) {
         names::refuse_move(
             state,

@@ -1,10 +1,12 @@
 //! Tells the keeper of a storage pool which of the data there no object needs.
 
+use std::collections::BTreeSet;
+
 use dunlin_model::pool_leftovers::{LEFTOVERS_MAX, Leftovers};
 use dunlin_model::{Level, Name};
 use uuid::Uuid;
 
-use crate::calls::host_files::{USED_PATHS_BYTES_MAX, used_paths};
+use crate::calls::host_files::USED_PATHS_BYTES_MAX;
 use crate::calls::node::Node;
 
 /// The leftovers among these owners of data, and the paths by which VMs may use it all the same. None: the feature level is too low.
@@ -14,10 +16,11 @@ pub fn find_leftovers(node: &Node, pool: &Name, owners: Vec<Uuid>) -> Option<(Le
         return None;
     }
     let mut unneeded = owners.into_iter().filter(|owner| state.is_leftover(pool, *owner));
-    let owners = unneeded.by_ref().take(LEFTOVERS_MAX).collect();
-    let found = Leftovers { owners, has_more: unneeded.next().is_some(), ..Leftovers::default() };
-    let mut room_bytes = if found.owners.is_empty() { 0 } else { USED_PATHS_BYTES_MAX };
+    let owners: BTreeSet<Uuid> = unneeded.by_ref().take(LEFTOVERS_MAX).collect();
+    let (paths, paths_hash) = if owners.is_empty() { Default::default() } else { state.used_paths() };
+    let mut room_bytes = USED_PATHS_BYTES_MAX;
     let fits = |path: &&str| room_bytes.checked_sub(path.len()).map(|left| room_bytes = left).is_some();
-    let paths = state.vms().flat_map(used_paths).take_while(fits).map(str::to_owned).collect();
-    Some((found, paths))
+    let found =
+        Leftovers { owners, has_more: unneeded.next().is_some(), paths_hash, in_use: BTreeSet::new() };
+    Some((found, paths.into_iter().take_while(fits).map(str::to_owned).collect()))
 }
