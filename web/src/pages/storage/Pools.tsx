@@ -1,4 +1,15 @@
-import { ArchiveRestore, CalendarClock, Database, Eraser, Flag, Import, LogOut, Pencil, Plus, Unlink } from "lucide-react";
+import {
+  ArchiveRestore,
+  CalendarClock,
+  Database,
+  Eraser,
+  Flag,
+  Import,
+  LogOut,
+  Pencil,
+  Plus,
+  Unlink,
+} from "lucide-react";
 import { type ReactNode } from "react";
 import { useCan, type Can } from "../../api/account";
 import { startTask } from "../../api/objects";

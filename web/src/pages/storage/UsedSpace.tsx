@@ -22,7 +22,9 @@ export function UsedSpace({ vm, disk }: { vm: string; disk: string }): ReactNode
 }
 
 export function measureVolume({ metadata: { name, uid } }: Schema["Volume"]): void {
-  perform(result(api.GET("/v1/volumes/{name}/disk-usage", { params: { path: { name: uid } } })), ({ disks: [usage] }) =>
-    usage?.space ? `${name} takes ${bytes(usage.space.used_bytes)}` : `${name} cannot be measured: ${usage?.problem}`,
+  perform(
+    result(api.GET("/v1/volumes/{name}/disk-usage", { params: { path: { name: uid } } })),
+    ({ disks: [usage] }) =>
+      usage?.space ? `${name} takes ${bytes(usage.space.used_bytes)}` : `${name} cannot be measured: ${usage?.problem}`,
   );
 }
