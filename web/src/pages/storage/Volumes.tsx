@@ -77,6 +77,7 @@ export function actionsOf(volume: Volume, can: Can): Actions {
       obstacle: status.vms?.length ? "is attached" : undefined,
     },
     can("create", "Volume", project) && dialogAction("Copy", Copy, <CopyVolume volume={volume} />),
+    isFile && { label: "Show used space", icon: Ruler, run: () => measureVolume(volume) },
     {
       label: "Download",
       icon: Download,
@@ -85,7 +86,6 @@ export function actionsOf(volume: Volume, can: Can): Actions {
   ];
   return [
     ...(can("update", "Volume", project) ? changes : []),
-    isFile && { label: "Show used space", icon: Ruler, run: () => measureVolume(volume) },
     can("delete", "Volume", project) && {
       ...deletion(volume, `All data on this ${mib(spec.size_mib ?? 0)} volume will be lost.`),
       obstacle: status.vms?.length ? "is attached" : undefined,
