@@ -239,6 +239,30 @@ fn a_lun_is_refused_wiped_and_adopted_while_agents_are_killed() -> anyhow::Resul
     site.ok("vm create back --mem-mib 32 --disk pool=san,size=8 --start --wait").map(drop)
 }
 
+#[test]
+fn a_lun_without_reservations_is_not_adopted_while_guests_run() -> anyhow::Result<()> {
+    let [first, second] = HOSTS;
+    let site = Site::start(&[first])?;
+    site.create_pool("", 1)?;
+    first.sh("vgchange --deltag dunlin.reservations=true --addtag dunlin.reservations=false")?;
+    site.fleet.create_guest("web", "image=disk,format=qcow2,pool=san", "", &[])?;
+    site.resumed_at("web", 1)?;
+    first.until(
+        "dd if=$(ls /dev/dunlin_*/leases) iflag=direct bs=4096 skip=4 count=1 | tr -d '\\0' | grep -q .",
+    )?;
+    let next = Site::start(&[second])?;
+    next.ok(&format!("pool create san --san {WWID} --adopt"))?;
+    next.until_shown("doctor", "another cluster still runs guests on it")?;
+    writes_on(&site)?;
+    let written = last(&site.fleet)?;
+    site.ok("vm destroy web --wait")?;
+    next.await_pool(1)?;
+    next.ok("pool recover san --wait")?;
+    next.ok("vm start web --wait")?;
+    ensure!(next.resumed_at("web", 2)? > written);
+    Ok(())
+}
+
 /// The volume group is made larger than the device, as it is when only another host has rescanned a LUN that has grown.
 #[test]
 fn a_host_that_sees_a_smaller_lun_keeps_its_guest() -> anyhow::Result<()> {

@@ -61,7 +61,7 @@ impl BlockPool {
         }
     }
 
-    /// Is a guest known to have a disk of this owner open? A SAN does not show that. It may block.
+    /// Is a guest known to have a disk of this owner open? A SAN does not show that, and is not adopted while guests can write to it. It may block.
     pub fn is_in_use(&self, owner: Uuid) -> io::Result<bool> {
         match self {
             Self::Ceph(pool) => ceph::Rbd(pool.clone()).is_in_use(owner),

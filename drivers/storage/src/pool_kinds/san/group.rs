@@ -12,7 +12,8 @@ use dunlin_model::{HostId, PoolId};
 use super::layout::{COLUMNS, EXTENT_BYTES, Layout, LogicalVolume};
 use super::lock::{Held, Lock, locked};
 use super::lun::{Lun, Mapping};
-use super::program::run_with;
+use super::names;
+use super::program::{run, run_with};
 use crate::pools::volume_group;
 
 /// Overrides of the host's lvm.conf. An archive would get a file for each change, and discards would hold the lock for minutes.
@@ -105,6 +106,14 @@ impl Group {
     /// Has a process on this host the volume open?
     pub(super) fn is_open(&self, name: &str) -> io::Result<bool> {
         self.mapping(name)?.as_ref().map_or(Ok(false), Mapping::is_open)
+    }
+
+    /// Has a process on this host any disk open?
+    pub(super) fn has_open_disks(&self) -> io::Result<bool> {
+        let devices = run("dmsetup", &["info", "-c", "--noheadings", "--separator= ", "-o", "name,open"])?;
+        let prefix = self.mapped_as("");
+        let mut own = devices.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once(' '));
+        Ok(own.any(|(name, count)| names::owner(name).is_some() && count.trim() != "0"))
     }
 
     /// Gives a volume its device on this host, in its present size, and the same for the image that it builds on.

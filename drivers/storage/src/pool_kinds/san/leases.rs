@@ -1,7 +1,7 @@
 //! Heartbeats and revocations, in a logical volume of equal slots.
 //!
 //! ```text
-//!  slot 0       the UID of the pool, then that of the host of each other slot
+//!  slot 0       the UID of the pool, then that of the host of each other slot; then a block that hosts with open disks change
 //!  other slots  a block with the heartbeat, then a ring of blocks with revocations
 //! ```
 
@@ -24,6 +24,8 @@ const RING_BLOCKS: usize = 7;
 const SLOT_BYTES: usize = (1 + RING_BLOCKS) * BLOCK_BYTES;
 /// Length of a UUID.
 const UID_BYTES: usize = size_of::<Uuid>();
+/// The hosts in the first slot.
+const TABLE_BYTES: usize = SLOTS * UID_BYTES;
 
 #[derive(Debug)]
 pub(super) struct LeaseVolume {
@@ -62,8 +64,24 @@ impl LeaseVolume {
         self.device.write(0, &table)
     }
 
+    pub(super) fn is_of_pool(&self) -> io::Result<bool> {
+        Ok(self.device.read(0, UID_BYTES)? == self.pool.0.as_bytes())
+    }
+
+    /// Shows a cluster that would adopt the LUN that it is in use.
+    pub(super) fn show_activity(&self) -> io::Result<()> {
+        self.table()?;
+        self.device.write(TABLE_BYTES as u64, Uuid::new_v4().as_bytes())
+    }
+
+    /// Everything that the hosts of the pool write while they have guests.
+    pub(super) fn activity(&self) -> io::Result<Vec<u8>> {
+        let slots = position(&self.table()?, Uuid::nil()).unwrap_or(SLOTS).max(1);
+        self.device.read(TABLE_BYTES as u64, slots * SLOT_BYTES - TABLE_BYTES)
+    }
+
     fn table(&self) -> io::Result<Vec<u8>> {
-        let table = self.device.read(0, SLOTS * UID_BYTES)?;
+        let table = self.device.read(0, TABLE_BYTES)?;
         match table.starts_with(self.pool.0.as_bytes()) {
             true => Ok(table),
             false => Err(io::Error::other("the LUN belongs to another pool")),

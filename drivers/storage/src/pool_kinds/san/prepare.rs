@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use dunlin_model::desired::PoolOrder;
 use dunlin_model::{ClusterId, PoolId};
@@ -9,7 +10,7 @@ use dunlin_model::{ClusterId, PoolId};
 use super::device::{BLOCK_BYTES, Device};
 use super::group::Editor;
 use super::layout::{EXTENT_BYTES, Layout};
-use super::leases::LeaseVolume;
+use super::leases::{LEASES, LeaseVolume};
 use super::lun::Lun;
 use super::program::run;
 use super::{documents, names, reservations};
@@ -21,6 +22,8 @@ const LUN_BYTES_MIN: u64 = 256 << 20;
 const EDGE_BYTES: usize = 4 << 20;
 /// So many blocks in between are checked, for data without a header. Reading all would take hours.
 const SAMPLES: u64 = 64;
+/// For so many seconds the leases of an earlier pool have to stay the same: three times the interval in which its hosts change them.
+const QUIET_S: usize = 30;
 
 /// How a LUN comes to belong to a pool.
 #[derive(Debug, PartialEq, Eq)]
@@ -86,7 +89,9 @@ pub(super) fn prepare(editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<
     if editor.layout.tags.get("pool") == Some(order.uid) {
         return Ok(());
     }
-    match claim(&lun, &editor.layout, order)? {
+    let claim = claim(&lun, &editor.layout, order)?;
+    refuse_active(&lun, editor)?;
+    match claim {
         Claim::Format => format(&lun, editor, order.cluster)?,
         Claim::Adopt => adopt(&lun, editor, order.cluster)?,
     }
@@ -101,6 +106,32 @@ pub(super) fn prepare(editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<
     reservations::clear(&lun)?;
     let (host, pool) = (group.identity()?.host.to_string(), order.uid.to_string());
     editor.set_tags(None, &[("reservations", probed.is_ok().to_string()), ("host", host), ("pool", pool)])
+}
+
+/// Refuses a LUN on which hosts of an earlier pool still run guests, unless reservations are going to shut those hosts out.
+fn refuse_active(lun: &Lun, Editor { group, layout, .. }: &Editor<'_>) -> io::Result<()> {
+    // A replica has the group of another LUN.
+    let is_shared = layout.group == group.name && layout.volumes.contains_key(LEASES);
+    let Some(earlier) = layout.tags.get::<PoolId>("pool").filter(|_| is_shared) else { return Ok(()) };
+    if layout.has_reservations() && lun.paths()?.active.len() > 1 {
+        return Ok(());
+    }
+    group.activate(layout, LEASES)?;
+    let leases = LeaseVolume::open(group, earlier)?;
+    // An interrupted adoption has already emptied the leases, and their hosts were gone then.
+    if !leases.is_of_pool()? {
+        return Ok(());
+    }
+    let before = leases.activity()?;
+    for _ in 0..if are_zeros(&before) { 0 } else { QUIET_S } {
+        std::thread::sleep(Duration::from_secs(1));
+        if leases.activity()? != before {
+            return Err(io::Error::other(
+                "another cluster still runs guests on it, and without reservations they cannot be shut out; stop them, or power their hosts off",
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn format(lun: &Lun, editor: &mut Editor<'_>, cluster: ClusterId) -> io::Result<()> {

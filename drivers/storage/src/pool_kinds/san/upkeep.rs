@@ -91,6 +91,11 @@ fn check(state: &Arc<State>, order: &PoolOrder) -> io::Result<HostPool> {
     if !leases.has_slot(group.identity()?.host)? {
         return not_yet(Some(Job::Join));
     }
+    if let Err(error) =
+        group.has_open_disks().and_then(|has| if has { leases.show_activity() } else { Ok(()) })
+    {
+        tracing::warn!(wwid = group.wwid, %error, "could not mark a LUN as in use");
+    }
     let mut warnings = warnings(&lun, &layout)?;
     let job = next_job(state, order, &lun, &layout)?;
     warnings.extend(start(state, job).err().map(|error| format!("cannot update the volume group: {error}")));
