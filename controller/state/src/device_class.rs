@@ -40,10 +40,10 @@ impl Plain for DeviceClass {
     }
 
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
-        self.changed(draft)
+        self.changed(draft, self)
     }
 
-    fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {
         refresh_hosts(draft);
         Ok(())
     }

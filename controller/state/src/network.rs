@@ -44,10 +44,10 @@ impl Plain for Network {
     }
 
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
-        self.changed(draft)
+        self.changed(draft, self)
     }
 
-    fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {
         if self.spec.host_defined {
             return Ok(());
         }

@@ -32,10 +32,10 @@ impl Plain for Notifier {
         // The uids of events begin with the index of their command.
         notifier.status.next_event = Uuid::from_u64_pair(draft.state.index, 0);
         draft.put(notifier);
-        self.changed(draft)
+        self.changed(draft, self)
     }
 
-    fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {
         draft.event(
             EventLevel::Normal,
             CONFIGURED,

@@ -50,7 +50,7 @@ pub(crate) trait Plain: Typed + Clone + Into<Object> {
     }
 
     /// Called when the object was changed, to update other objects.
-    fn changed(&self, _: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, _: &mut Draft<'_>, _before: &Self) -> Result<(), Rejected> {
         Ok(())
     }
 
@@ -126,6 +126,7 @@ where
     }
     let mut object = object.clone();
     object.complete(draft.state, Some(&stored))?;
+    let before = stored.clone();
     stored.metadata.labels = object.metadata.labels;
     if stored.spec != object.spec {
         stored.spec = object.spec;
@@ -133,7 +134,7 @@ where
     }
     stored.check(draft.state)?;
     draft.put(stored.clone());
-    stored.changed(draft)?;
+    stored.changed(draft, &before)?;
     draft.answer(kind, uid);
     Ok(())
 }

@@ -114,7 +114,8 @@ impl Plain for Pool {
     }
 
     /// The pool may be over its new limits already, or no longer over the old ones.
-    fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, draft: &mut Draft<'_>, before: &Self) -> Result<(), Rejected> {
+        ownership::warn_of_rename(draft, before, self);
         room::look_again(draft, self);
         if self.spec.remove_directory {
             // The marker goes with the directory, so a later one is prepared anew.

@@ -49,11 +49,11 @@ impl Plain for Template {
     }
 
     fn created(&self, draft: &mut Draft<'_>, _: &Name) -> Result<(), Rejected> {
-        self.changed(draft)
+        self.changed(draft, self)
     }
 
     /// Stores the highest version number that was ever used.
-    fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {
         if let Some(version) =
             self.spec.versions.last().filter(|version| version.number > self.status.last_number)
         {

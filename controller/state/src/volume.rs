@@ -116,7 +116,7 @@ impl Plain for Volume {
     }
 
     /// VMs that write to the volume get its new size, running ones at once.
-    fn changed(&self, draft: &mut Draft<'_>) -> Result<(), Rejected> {
+    fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {
         for name in &self.status.vms {
             let Some(held) = draft.state.vm_named(name).cloned() else { continue };
             let mut spec = VmSpec::clone(&held.spec);
