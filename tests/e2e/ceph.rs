@@ -162,6 +162,19 @@ mod long {
             .err()
             .context("it is kept")?;
         ensure!(format!("{refused:#}").contains("cannot be kept as a raw image"), "{refused:#}");
+        // As release 0.5 has stored that file.
+        ceph.admin(&format!(
+            "image=vms/dunlin/image.$(sha256sum {qcow2} | cut -c-64); rbd import {qcow2} $image; rbd snap create $image@base"
+        ))?;
+        fleet.line(&format!("image import replaced {qcow2}"))?;
+        for line in [
+            &format!("image import kept {qcow2} --pool ceph"),
+            "vm create linked --memory 32 --disk image=replaced,pool=ceph,linked --start --wait",
+        ] {
+            let refused = fleet.line(line).err().context("it has the wrong content")?;
+            ensure!(format!("{refused:#}").contains("has taken the place of its disk"), "{refused:#}");
+        }
+        fleet.line("vm delete linked --wait")?;
         for (option, problem) in [
             ("--cd image:cd", "only be used for disks"),
             ("--driver test --disk pool=ceph,size=8", "cannot open"),
@@ -208,17 +221,23 @@ mod long {
     #[test]
     fn real_qemu_a_renamed_pool_is_recognised() -> anyhow::Result<()> {
         let (ceph, fleet) = start()?;
-        fleet.line("vm create web --memory 32 --disk size=8,pool=ceph --start --wait")?;
-        fleet.line("vm power-off web --wait")?;
+        fleet.create_ticking("web", "image=disk,pool=ceph", &[])?;
         ceph.admin(
-            r#"ceph osd pool rename vms new
-               ceph auth caps client.dunlin mon 'profile rbd, allow r, allow command "osd blocklist"' mgr 'allow r' osd 'profile rbd pool=new'
-               ceph auth caps client.dunlin-qemu mon 'profile rbd' osd 'profile rbd pool=new namespace=dunlin'"#,
+            r#"ceph auth caps client.dunlin mon 'profile rbd, allow r, allow command "osd blocklist"' mgr 'allow r' \
+                   osd 'profile rbd pool=vms, profile rbd pool=new'
+               ceph auth caps client.dunlin-qemu mon 'profile rbd' \
+                   osd 'profile rbd pool=vms namespace=dunlin, profile rbd pool=new namespace=dunlin'"#,
         )?;
+        fleet.line("vm migrate web --wait")?;
+        ceph.admin("ceph osd pool rename vms new")?;
         shows(&fleet, &["pool", "list", "-o", "wide"], "opening pool vms")?;
-        fleet.line(&format!("pool set ceph {}", ceph.options().replace("/vms ", "/new ")))?;
+        let set = format!("pool set ceph {}", ceph.options().replace("/vms ", "/new "));
+        let set = fleet.run(&set.split_whitespace().collect::<Vec<_>>())?;
+        ensure!(set.status == 0 && set.stderr.contains("during the rename (web)"), "{}", set.stderr);
         pool::ready_on(&fleet, "ceph", 2)?;
-        fleet.line("vm start web --wait").map(drop)
+        later(&fleet, last(&fleet)? + 5)?;
+        fleet.line("vm migrate web --wait")?;
+        later(&fleet, last(&fleet)? + 5).map(drop)
     }
 
     #[test]

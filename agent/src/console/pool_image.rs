@@ -27,6 +27,7 @@ pub(super) async fn check(host: &Host, asked: v1::ImageSpec) -> Result<u64, Stri
     if let Some(kept) =
         host.volumes.kept_image(&host.pools, &pool, &image.sha256).map_err(|e| e.to_string())?
     {
+        host.volumes.refuse_replaced(&kept, &image).await.map_err(|e| e.to_string())?;
         let found = kept.find().await.map_err(|e| e.to_string())?;
         return found.ok_or_else(|| format!("storage pool {pool} does not have the image"));
     }

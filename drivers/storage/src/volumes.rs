@@ -17,6 +17,7 @@ mod files;
 mod firmware;
 mod flatten;
 mod format;
+mod image_check;
 mod image_copy;
 mod image_file;
 mod linked;
@@ -125,6 +126,7 @@ pub struct Volumes {
     folder: PathBuf,
     lock: DirLock,
     verbs: VerbsByKind,
+    sound: image_check::SoundImages,
 }
 
 impl Volumes {
@@ -139,7 +141,7 @@ impl Volumes {
                 durable::remove(&entry.path())?;
             }
         }
-        Ok(Self { folder, lock, verbs })
+        Ok(Self { folder, lock, verbs, sound: image_check::SoundImages::default() })
     }
 
     /// The verbs of a pool. None: those of this folder, which has the disks that name no pool.

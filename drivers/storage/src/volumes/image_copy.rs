@@ -22,7 +22,10 @@ impl Volumes {
     ) -> Result<Option<(Volume, u64)>, VolumeError> {
         pooled::refuse_unmounted(pools, pool).await?;
         let (bytes, volume) = match self.kept_image(pools, pool, &image.sha256)? {
-            Some(kept) => (kept.find().await?, kept.volume),
+            Some(kept) => {
+                self.refuse_replaced(&kept, image).await?;
+                (kept.find().await?, kept.volume)
+            }
             None => {
                 let file = file_of(pools, pool, image)?;
                 (with_file(&file, |path| bases::find(path, Some(UNIX_EPOCH))).await?, file)

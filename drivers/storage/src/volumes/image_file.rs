@@ -25,6 +25,7 @@ pub(super) async fn source(
         if kept.volume.network.is_none() {
             kept.find().await?;
         }
+        volumes.refuse_replaced(&kept, image).await?;
         return Ok(Source::Volume(Box::new(kept.volume)));
     }
     Ok(Source::Copy { image: get(need, (name, image), images, tell).await?, format: image.format })

@@ -42,6 +42,7 @@ impl Volumes {
             if image.pool.as_ref() != Some(pool) {
                 unless_given_up(need, self.keep_as_volume(need, &kept, (name, image), images, tell)).await?;
             }
+            self.refuse_replaced(&kept, image).await?;
             return Ok(Source::Overlay {
                 base: kept.volume.path.display().to_string(),
                 format: kept.volume.disk.format,
