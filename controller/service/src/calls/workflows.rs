@@ -13,7 +13,7 @@ mod import;
 mod steps;
 pub(super) mod template;
 mod volume;
-mod volume_adoption;
+pub(super) mod volume_adoption;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

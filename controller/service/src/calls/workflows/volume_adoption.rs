@@ -32,7 +32,7 @@ fn image_of(state: &State, pool: &str, new: &VolumeAdoption) -> Result<(Name, Fo
     Ok((found.name().clone(), image))
 }
 
-fn creation(pool: Name, new: &VolumeAdoption, size_mib: u64, source: String) -> Ask {
+pub(in crate::calls) fn creation(pool: Name, new: &VolumeAdoption, size_mib: u64, source: String) -> Ask {
     let format = DiskFormat::Raw;
     let spec = VolumeSpec {
         project: new.project.clone().unwrap_or_else(default_project),

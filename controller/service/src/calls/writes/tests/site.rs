@@ -61,7 +61,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Two hosts, four storage pools, two projects with a member each, and some of everything that VMs refer to.
+    /// Two hosts, some storage pools, two projects with a member each, and some of everything that VMs refer to.
     pub(super) fn found(level: Level) -> Self {
         let (state, observed) = (State::new(), Observed::new(Timestamp(0)));
         let (lost_vms, lost_volumes, lost_addresses) = Default::default();
@@ -78,6 +78,11 @@ impl Site {
         site.request(&admin(None), patch(Kind::Cluster, "c".to_owned(), ranges)).unwrap();
         for pool in ["p1", "p2", "nas", "red"] {
             site.create(Kind::Pool, pool, &json!({"path": format!("/srv/{pool}"), "trust_locks": true}));
+        }
+        if level >= Level::ADOPTED_VOLUMES {
+            let auth = |user| json!({"user": user, "password": format!("AQ{}==", "A".repeat(36))});
+            let ceph = json!({"monitors": ["198.51.100.9"], "pool": "vms", "auth": auth("host"), "guest_auth": auth("guest")});
+            site.create(Kind::Pool, "ceph", &json!({"ceph": ceph}));
         }
         site.create(Kind::Network, "lan", &json!({"subnet": "10.90.0.0/24"}));
         site.create(Kind::Network, "dmz", &json!({"subnet": "10.91.0.0/24"}));

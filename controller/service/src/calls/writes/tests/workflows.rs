@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use dunlin_model::snapshot::Snapshot;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{ClonedDisk, Disk, DiskSource, Power, Vm, VmClone, VmSpec};
-use dunlin_model::workflow::{NewClone, NewTemplate};
-use dunlin_model::{ImageId, Kind, Labels, Name, Object, TaskId};
+use dunlin_model::workflow::{NewClone, NewTemplate, VolumeAdoption};
+use dunlin_model::{ImageId, Kind, Labels, Name, Object, TaskId, VolumeId};
 use dunlin_state::Command;
 use dunlin_state::command::ImageCopy;
 use dunlin_state::rights::Subject;
@@ -14,11 +14,12 @@ use serde_json::json;
 
 use super::super::{Ask, Deletion, Restore};
 use super::actions::snapshot_request;
-use super::edits::{IMAGES, POOLS, VMS, any};
+use super::edits::{IMAGES, POOLS, VMS, VOLUMES, any};
 use super::site::{PROJECTS, admin, image, name, object, parse};
 use super::turn::{Done, Meant, Turn, nothing_to_do};
 use crate::caller::{Caller, Via};
 use crate::calls::workflows::template::{spec_of, with_version};
+use crate::calls::workflows::volume_adoption;
 use crate::mint;
 
 /// What a workflow has made for itself.
@@ -163,6 +164,19 @@ pub(super) fn move_image(turn: &mut Turn<'_>) -> Done {
         turn.site
             .apply(&Command::ImageMoved(ImageCopy { image, pool, size_bytes: 1 << 20, disk_bytes: 1 << 20 }))
             .map(drop)
+    })
+}
+
+pub(super) fn adopt_volume(turn: &mut Turn<'_>) -> Done {
+    let (called, project) = (any(&mut turn.dice, &VOLUMES), Some(name(turn.project)));
+    let new = VolumeAdoption { name: called, rbd_image: "vm-100-disk-0".to_owned(), project };
+    let failure = turn.dice.pick(&["", "", "", "the image has no snapshot"]).to_owned();
+    let act = Act::AdoptVolume(new.clone().into());
+    turn.leave_project();
+    workflow(turn, Ask::StartTask { kind: Kind::Pool, name: "ceph".to_owned(), act }, |turn, _| {
+        let volume =
+            VolumeId(turn.send(volume_adoption::creation(name("ceph"), &new, 8, String::new()))?.uid());
+        turn.site.apply(&Command::UploadEnded { volume, failure }).map(drop)
     })
 }
 
