@@ -91,12 +91,12 @@ fn read(revision: Revision, images: Vec<Choice>, templates: Vec<Choice>) -> Resu
     Ok(Catalog { revision, images, templates })
 }
 
-/// The leftovers among these owners of data in a pool, and the paths that VMs use. None: the cluster is too old to tell.
+/// The leftovers among these owners of data in a pool. None: the cluster is too old to tell.
 pub(crate) async fn find_leftovers(
     controllers: &Controllers,
     pool: &Name,
     owners: &BTreeSet<Uuid>,
-) -> Result<Option<(Leftovers, Vec<String>)>, Fault> {
+) -> Result<Option<Leftovers>, Fault> {
     let leader =
         controllers.session().ok_or_else(|| Fault::new(ErrorCode::Unavailable, "there is no session"))?;
     let request = v1::FindLeftoversRequest {
@@ -108,7 +108,7 @@ pub(crate) async fn find_leftovers(
         Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(None),
         response => response.or_fault()?.into_inner(),
     };
-    Ok(response.leftovers.map(Leftovers::try_from).transpose()?.map(|found| (found, response.used_paths)))
+    Ok(response.leftovers.map(Leftovers::try_from).transpose()?)
 }
 
 /// All objects of a kind, and the revision of the list. None: no controller could be asked.

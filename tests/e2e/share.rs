@@ -120,7 +120,7 @@ pub(crate) fn run(program: &str, words: &[&str]) -> anyhow::Result<()> {
 }
 
 /// Runs a program in the namespaces of a host's agent.
-fn inside(fleet: &Fleet, host: &str, words: &[&str]) -> anyhow::Result<()> {
+pub(crate) fn inside(fleet: &Fleet, host: &str, words: &[&str]) -> anyhow::Result<()> {
     let pid = fleet.agent(host)?.pid.to_string();
     run("nsenter", &[&["--target", &pid, "--mount", "--net"], words].concat())
 }

@@ -1,4 +1,4 @@
-//! Tells the leader whether this host has a file, how much space a disk takes, and which files are in the directory of a pool.
+//! Tells the leader whether this host has a file, where a path leads, how much space a disk takes, and which files are in the directory of a pool.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use dunlin_model::pool_files::PoolFilesRequest;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::{read, v1};
 use dunlin_storage::durable;
-use dunlin_storage::pools::loose_files;
+use dunlin_storage::pools::{loose_files, paths};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::host::Host;
@@ -29,6 +29,28 @@ pub(super) fn measure(
         if let Some(outgoing) = outgoing.upgrade() {
             let message = Some(Up::FileMeasured(v1::FileMeasured { id, size_bytes }));
             // Without a response the file counts as missing.
+            let _ = outgoing.send(v1::FromAgent { message }).await;
+        }
+    });
+}
+
+pub(super) fn follow_paths(
+    host: &Arc<Host>,
+    v1::FollowPaths { id, paths }: v1::FollowPaths,
+    outgoing: &mpsc::Sender<v1::FromAgent>,
+) {
+    let follow = |path: String| {
+        let targets = paths::targets(path.as_ref())?.iter().map(|one| one.display().to_string()).collect();
+        Some(v1::FollowedPath { path, targets })
+    };
+    let outgoing = outgoing.downgrade();
+    host.spawn(async move {
+        let followed = durable::in_time(move || Ok(paths.into_iter().filter_map(follow).collect())).await;
+        let (paths, error) =
+            followed.map_or_else(|e| (Vec::new(), e.to_string()), |all| (all, String::new()));
+        if let Some(outgoing) = outgoing.upgrade() {
+            let message = Some(Up::PathsFollowed(v1::PathsFollowed { id, paths, error }));
+            // The leader notices the end of the session.
             let _ = outgoing.send(v1::FromAgent { message }).await;
         }
     });

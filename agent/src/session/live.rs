@@ -134,6 +134,7 @@ impl Agent {
             Down::Flows(flows) => networks::import(&self.host, flows),
             Down::MeasureFile(asked) => files::measure(&self.host, asked, outgoing),
             Down::MeasureDisk(request) => files::measure_disk(&self.host, request, outgoing),
+            Down::FollowPaths(request) => files::follow_paths(&self.host, request, outgoing),
             Down::ListPool(request) => files::list_pool(&self.host, request, outgoing),
             Down::Inspect(request) => super::inspections::respond(&self.host, request, outgoing),
             Down::Probe(request) => networks::probe(&self.host, request, outgoing),

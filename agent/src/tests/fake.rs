@@ -310,6 +310,7 @@ impl Fake {
                 | Up::Flows(_)
                 | Up::Probed(_)
                 | Up::Inspected(_)
+                | Up::PathsFollowed(_)
                 | Up::PoolListed(_)
                 | Up::DiskMeasured(_)
                 | Up::FileMeasured(_) => {}

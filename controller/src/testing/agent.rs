@@ -204,6 +204,7 @@ impl FakeAgent {
                 | to_agent::Message::Flows(_)
                 | to_agent::Message::Probe(_)
                 | to_agent::Message::Inspect(_)
+                | to_agent::Message::FollowPaths(_)
                 | to_agent::Message::ListPool(_)
                 | to_agent::Message::MeasureDisk(_)
                 | to_agent::Message::MeasureFile(_)

@@ -84,7 +84,6 @@ pub use changes::{Change, Compacted};
 pub use command::{Command, HaChange, MigrationEvent, NewVm, Seen, Stamp, TrustChange, Write};
 pub use lookup::Lookup;
 pub use outlived::outlived_message;
-pub use pool_leftovers::paths_of;
 pub use rejected::Rejected;
 pub use state::{Fence, State, Typed};
 pub use trust::Trust;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::fnv::Fnv;
 use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_leftovers::Leftovers;
@@ -61,14 +60,6 @@ impl State {
         Err(Rejected::new(ErrorCode::WrongState, message))
     }
 
-    /// The paths that VMs have, and a hash that changes with them.
-    #[must_use]
-    pub fn used_paths(&self) -> (BTreeSet<&str>, u64) {
-        let paths: BTreeSet<&str> = self.vms().flat_map(paths_of).collect();
-        let hash = paths.iter().fold(Fnv(0), |hash, path| hash.with(path.as_bytes()).with(&[0]));
-        (paths, hash.0)
-    }
-
     /// The result of the last search of a pool. None: there is none yet.
     #[must_use]
     pub fn found_leftovers(&self, pool: &Pool) -> Option<&Leftovers> {
@@ -83,12 +74,6 @@ impl State {
     }
 }
 
-/// The paths that a VM has now, in its process, or at its next start. They may lead to any file, by links and backing files.
-pub fn paths_of(vm: &Vm) -> impl Iterator<Item = &str> {
-    let built = vm.status.built.iter().flat_map(|built| &built.disks).filter_map(Disk::path);
-    vm.spec.paths().chain(vm.spec.next.iter().flat_map(|next| next.paths())).chain(built)
-}
-
 /// Has the hosts remove leftovers like the data of deleted objects. The task has ended at once.
 pub(crate) fn remove(
     draft: &mut Draft,
@@ -99,27 +84,20 @@ pub(crate) fn remove(
 ) -> Result<(), Rejected> {
     act::refuse_kind(spec, Kind::Pool)?;
     let pool = draft.take::<Pool>(PoolId(spec.uid))?;
-    let Leftovers { in_use, paths_hash, .. } =
-        draft.state.found_leftovers(&pool).cloned().unwrap_or_default();
-    let is_outdated = !pool.spec.kind().is_block_storage() && paths_hash != draft.state.used_paths().1;
+    let Leftovers { in_use, .. } = draft.state.found_leftovers(&pool).cloned().unwrap_or_default();
     let (found, pool) = (draft.state.leftovers(&pool), pool.metadata.name);
     if let Some(other) = owners.difference(&found).next() {
         let problem = format!("{other} is not a leftover in pool {pool}");
         return Err(Invalid::new("spec.act.uids", problem, "one that `dunlin pool leftovers` lists").into());
     }
     for owner in owners {
-        let is_open =
-            || "a guest has it open, or a link or backing file of a VM's disk leads to it".to_owned();
-        if let Some(user) = possible_user(draft.state, *owner)
-            .or_else(|| (in_use.contains(owner) && !is_outdated).then(is_open))
+        let is_open = || "a guest has it open".to_owned();
+        if let Some(user) =
+            possible_user(draft.state, *owner).or_else(|| in_use.contains(owner).then(is_open))
         {
             return Err(Rejected::new(ErrorCode::InUse, format!("cannot remove {owner}: {user}")));
         }
         pool::discard(draft, *owner, &[pool.clone()].into());
-    }
-    if is_outdated {
-        let message = format!("the paths of VMs have changed, and pool {pool} is being searched again");
-        return Err(Rejected::new(ErrorCode::Unavailable, message));
     }
     let message = format!("the hosts remove the data of {} objects", owners.len());
     task::begin(draft, uid, name, TaskSpec { name: pool, ..spec.clone() }, None)?;

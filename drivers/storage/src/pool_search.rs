@@ -24,7 +24,6 @@ use uuid::Uuid;
 use crate::backups::{BackupError, Progress};
 use crate::disks::disk_lock;
 use crate::pool_kinds::block_pool::BlockPool;
-use crate::pools::loose_files;
 use crate::pools::metadata::Folder;
 use crate::pools::pool_record::firmware::FIRMWARE_FILE;
 use crate::pools::pool_record::{Owner, PoolRecord, VM_FILE, VOLUME_FILE};
@@ -320,15 +319,14 @@ pub fn owners_of_disks(order: &PoolOrder) -> io::Result<BTreeSet<Uuid>> {
     Ok(pool_record::folders(&volumes)?.into_iter().filter(has_any).collect())
 }
 
-/// Those of the owners whose disks a guest may have open, or to which one of the paths leads. It blocks.
-pub fn in_use(order: &PoolOrder, owners: &BTreeSet<Uuid>, used_paths: &[String]) -> BTreeSet<Uuid> {
-    let reached: Vec<_> = used_paths.iter().flat_map(|path| loose_files::chain(path.as_ref())).collect();
+/// Those of the owners whose disks a guest may have open. It blocks.
+pub fn in_use(order: &PoolOrder, owners: &BTreeSet<Uuid>) -> BTreeSet<Uuid> {
     let is_in_use = |owner: Uuid| {
         if let Some(pool) = BlockPool::of(order) {
             return pool.is_in_use(owner);
         }
-        let folder = Path::new(&order.path).join(VOLUMES).join(owner.to_string()).canonicalize()?;
-        Ok(reached.iter().any(|file| file.starts_with(&folder)) || disk_lock::find_open(&folder)?.is_some())
+        let folder = Path::new(&order.path).join(VOLUMES).join(owner.to_string());
+        Ok(disk_lock::find_open(&folder)?.is_some())
     };
     owners.iter().copied().filter(|owner| is_in_use(*owner).unwrap_or(true)).collect()
 }

@@ -7,6 +7,7 @@ pub mod barrier;
 pub mod bases;
 pub mod loose_files;
 pub mod metadata;
+pub mod paths;
 pub mod pool_record;
 
 use std::collections::BTreeMap;

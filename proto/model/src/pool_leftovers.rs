@@ -16,12 +16,10 @@ pub struct Leftovers {
     /// UIDs of the VMs and volumes that the data was made for: the first 100.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub owners: BTreeSet<Uuid>,
-    /// Those of them whose data a guest has open, or to which the path of a VM's disk leads.
+    /// Those of them whose data a guest has open.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub in_use: BTreeSet<Uuid>,
     /// The search has found more than these.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_more: bool,
-    /// A hash of the paths that VMs had at the search. 0 without leftovers.
-    pub paths_hash: u64,
 }

@@ -38,7 +38,7 @@ mod leftovers {
 
     use super::{Invalid, Wire, missing, read, v1};
 
-    records!(Leftovers { owners, in_use, has_more, paths_hash });
+    records!(Leftovers { owners, in_use, has_more });
 }
 
 mod room {

@@ -138,6 +138,31 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
     fleet.line("vm start web --wait").map(drop)
 }
 
+/// Each host has its own mounts, and so its own links.
+#[test]
+fn real_qemu_a_link_on_any_host_protects_a_leftover() -> anyhow::Result<()> {
+    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "qemu" })?;
+    let (pool, own, uid) = (fleet.scratch().join("nas"), fleet.scratch().join("own"), uuid::Uuid::new_v4());
+    let disk = pool.join(format!("volumes/{uid}/vda.raw"));
+    std::fs::create_dir_all(pool.join(format!("volumes/{uid}")))?;
+    std::fs::create_dir(&own)?;
+    std::fs::write(&disk, "data")?;
+    let (own, disk, remove) = (own.display(), disk.display(), format!("pool leftovers nas --remove {uid}"));
+    fleet.line(&format!("pool create nas --path {} --wait", pool.display()))?;
+    doctor_says(&fleet, "data of 1 VMs or volumes")?;
+    fleet.line(&format!("vm create user --mem-mib 64 --disk path={own}/link,format=raw"))?;
+    for host in ["host-1", "host-2"] {
+        let link = format!("mount -t tmpfs own {own} && ln -s {disk} {own}/link");
+        crate::share::inside(&fleet, host, &["sh", "-c", &link])?;
+        refuses(&fleet, &remove, &format!("by a link or backing file on host {host}"))?;
+        crate::share::inside(&fleet, host, &["umount", &own.to_string()])?;
+    }
+    fleet.agent("host-2")?.kill()?;
+    refuses(&fleet, &remove, "host host-2 does not respond")?;
+    fleet.line("vm delete user --wait")?;
+    fleet.line(&remove).map(drop)
+}
+
 /// The VM that was made before keeps the image that it builds on.
 #[test]
 fn real_qemu_a_template_moves_out_of_a_pool() -> anyhow::Result<()> {

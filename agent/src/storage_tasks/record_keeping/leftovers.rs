@@ -20,8 +20,6 @@ use crate::host::Host;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(600);
 /// The same while a leftover is in use, which keeps it from being removed.
 const IN_USE_INTERVAL: Duration = Duration::from_secs(30);
-/// How soon a new path of a VM is noticed while there are leftovers. Clients repeat a removal for longer than that.
-const PATHS_INTERVAL: Duration = Duration::from_secs(3);
 /// How soon a pool is searched once it is ready. Restores of VMs wait for the first search.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 /// Longest wait for the leader, which only looks the UIDs up.
@@ -68,23 +66,8 @@ async fn report(host: &Host, name: &Name) -> Infallible {
             }
         };
         host.pools.note_leftovers(name, found.as_ref());
-        let found = found.unwrap_or_default();
-        let interval = if found.in_use.is_empty() { SEARCH_INTERVAL } else { IN_USE_INTERVAL };
-        host.environment.within(interval, until_paths_change(host, name, &found)).await;
-    }
-}
-
-/// Nothing can be removed from a directory after such a change, until the next search.
-async fn until_paths_change(host: &Host, name: &Name, found: &Leftovers) {
-    if found.owners.is_empty() || host.pools.is_block_storage(Some(name)) {
-        return std::future::pending().await;
-    }
-    loop {
-        host.environment.timer.sleep(PATHS_INTERVAL).await;
-        let now = find_leftovers(&host.controllers, name, &found.owners).await.ok().flatten();
-        if now.is_some_and(|(now, _)| now.paths_hash != found.paths_hash) {
-            return;
-        }
+        let is_in_use = found.is_some_and(|found| !found.in_use.is_empty());
+        timer.sleep(if is_in_use { IN_USE_INTERVAL } else { SEARCH_INTERVAL }).await;
     }
 }
 
@@ -93,13 +76,10 @@ async fn search(host: &Host, name: &Name, order: PoolOrder) -> io::Result<Option
     let owners = durable::on_own_thread(move || owners_of_disks(&own)).await?;
     let response =
         host.environment.within(RESPONSE_MAX, find_leftovers(&host.controllers, name, &owners)).await;
-    let Some((found, used_paths)) = response.ok_or(io::ErrorKind::TimedOut)?.map_err(io::Error::other)?
-    else {
+    let Some(found) = response.ok_or(io::ErrorKind::TimedOut)?.map_err(io::Error::other)? else {
         return Ok(None);
     };
     // The removal of an open disk would wait until its guest has ended, and could not be withdrawn.
-    durable::on_own_thread(move || {
-        Ok(Some(Leftovers { in_use: in_use(&order, &found.owners, &used_paths), ..found }))
-    })
-    .await
+    durable::on_own_thread(move || Ok(Some(Leftovers { in_use: in_use(&order, &found.owners), ..found })))
+        .await
 }

@@ -75,6 +75,19 @@ impl Agent for AgentConnection {
         response.await.unwrap_or_else(|_| Err(not_connected(host)))
     }
 
+    async fn follow_paths(
+        &self,
+        host: &str,
+        paths: Vec<String>,
+    ) -> Result<Vec<(String, Vec<String>)>, Fault> {
+        let (id, response) = self.paths.expect();
+        if !self.say(Message::FollowPaths(v1::FollowPaths { id, paths })) {
+            return Err(not_connected(host));
+        }
+        let followed = response.await.map_err(|_| not_connected(host))??;
+        Ok(followed.into_iter().map(|one| (one.path, one.targets)).collect())
+    }
+
     async fn list_pool(
         &self,
         host: &str,

@@ -322,6 +322,9 @@ impl<'a> Session<'a> {
             Some(from_agent::Message::DiskMeasured(v1::DiskMeasured { id, space, error })) => {
                 self.agent.disks.respond(id, space.unwrap_or_default(), error);
             }
+            Some(from_agent::Message::PathsFollowed(v1::PathsFollowed { id, paths, error })) => {
+                self.agent.paths.respond(id, paths, error);
+            }
             Some(from_agent::Message::FileMeasured(file)) => {
                 self.agent.files.respond(file.id, file.size_bytes, String::new());
             }

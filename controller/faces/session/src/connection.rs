@@ -46,6 +46,7 @@ pub(super) struct AgentConnection {
     pub(super) files: Requests<Option<u64>>,
     pub(super) disks: Requests<v1::DiskSpace>,
     pub(super) pool_files: Requests<v1::PoolFiles>,
+    pub(super) paths: Requests<Vec<v1::FollowedPath>>,
     pub(super) inspections: Requests<v1::HostDetails>,
 }
 
@@ -60,6 +61,7 @@ impl AgentConnection {
             disks: Requests::default(),
             files: Requests::default(),
             pool_files: Requests::default(),
+            paths: Requests::default(),
             inspections: Requests::default(),
         }
     }

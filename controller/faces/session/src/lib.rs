@@ -126,9 +126,8 @@ impl Gate {
             let v1::FindLeftoversRequest { pool, owners } = request.into_inner();
             let (pool, owners) =
                 (read(pool, "pool").map_err(Fault::from)?, read(owners, "owners").map_err(Fault::from)?);
-            let (leftovers, used_paths) = find_leftovers(&self.node, &pool, owners).unzip();
-            let (leftovers, used_paths) = (leftovers.map(Into::into), used_paths.unwrap_or_default());
-            Ok(Response::new(v1::FindLeftoversResponse { leftovers, used_paths }))
+            let leftovers = find_leftovers(&self.node, &pool, owners).map(Into::into);
+            Ok(Response::new(v1::FindLeftoversResponse { leftovers }))
         })
     }
 }

@@ -70,6 +70,7 @@ const fn word(message: Option<&from_agent::Message>) -> &'static str {
         Some(from_agent::Message::Inspected(_)) => "inspected",
         Some(from_agent::Message::FileMeasured(_)) => "file_measured",
         Some(from_agent::Message::DiskMeasured(_)) => "disk_measured",
+        Some(from_agent::Message::PathsFollowed(_)) => "paths_followed",
         Some(from_agent::Message::PoolListed(_)) => "pool_listed",
         None => "unknown",
     }

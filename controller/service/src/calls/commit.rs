@@ -1,9 +1,11 @@
 //! Carries out one write: checks the rights of the caller, commits it, and writes it to the audit log.
 
+use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::{Fault, Kind, Level};
 use dunlin_state::{Command, Outcome, Rejected, State, Write, apply};
 
 use super::node::Node;
+use super::used_paths::{self, Data};
 use super::{access, adoption, image_data, image_sizes, upload_quota, writes};
 use crate::audit::Entry;
 use crate::caller::Caller;
@@ -34,6 +36,12 @@ pub(super) async fn commit(
         (write, entry, grants)
     };
     node.disk_reserve.admit(&write)?;
+    if let Write::CreateTask { spec: TaskSpec { act: Act::RemoveLeftovers { uids }, .. }, .. } = write.inner()
+    {
+        // What the state alone refuses comes first, and takes no request to the hosts.
+        preview(node, key.clone(), write.clone()).map_err(|fault| access::hide(fault, &grants))?;
+        used_paths::refuse_reached(node, &node.replica.read(), Data::Of(uids)).await?;
+    }
     let warn = |outcome: &Outcome| outcome.warnings.iter().for_each(|warning| caller.warning.set(warning));
     if dry_run {
         return preview(node, key, write).inspect(warn).map_err(|fault| access::hide(fault, &grants));

@@ -1,6 +1,5 @@
 //! Finds out whether hosts have a file, such as an ISO that a VM is to boot from, and which files are in the directory of a pool.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,12 +9,12 @@ use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
 use dunlin_model::rights::Verb;
 use dunlin_model::{ErrorCode, Fault, Kind, Level};
 use dunlin_state::rights::Scope;
-use dunlin_state::{State, paths_of};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
 use super::access;
 use super::node::Node;
+use super::used_paths::{self, Data};
 use super::volume_content::host_with;
 use crate::audit::Entry;
 use crate::caller::Caller;
@@ -23,8 +22,6 @@ use crate::fault;
 
 /// Most hosts that are asked. A VM that is tied to no host needs the file on all of them anyway.
 const ASKED_MAX: usize = 16;
-/// Most bytes of the paths that a host checks before a deletion: some 20,000 paths, which fit in one message.
-pub(super) const USED_PATHS_BYTES_MAX: usize = 1 << 20;
 /// How long a host may take: its disk may have to spin up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -78,7 +75,8 @@ pub(super) async fn of_pool_here(
     let mut used = Vec::new();
     if let Some(file) = &request.delete {
         access::authorise(node, caller, &view, (Verb::Delete, Kind::Volume, Scope::Fleet), file)?;
-        used = other_used_paths(&view, &Path::new(&pool.spec.path).join(file))?;
+        let file = Path::new(&pool.spec.path).join(file);
+        used = used_paths::refuse_reached(node, &view, Data::File(&file)).await?;
     }
     let host = host_with(&view, &request.pool, 0)?;
     let agent = node.sessions.agent(&host)?;
@@ -94,22 +92,4 @@ pub(super) async fn of_pool_here(
             .await;
     }
     files
-}
-
-/// The paths that VMs have now, in their processes, or at their next starts. Refuses a file that is one of them.
-fn other_used_paths(state: &State, file: &Path) -> Result<Vec<String>, Fault> {
-    let refusal = |code, why: &str| Fault::new(code, format!("{} cannot be deleted: {why}", file.display()));
-    let mut paths = BTreeSet::new();
-    for vm in state.vms() {
-        for path in paths_of(vm) {
-            if Path::new(path) == file {
-                return Err(refusal(ErrorCode::InUse, &format!("VM {} has it", vm.metadata.name)));
-            }
-            paths.insert(path);
-        }
-    }
-    if paths.iter().map(|path| path.len()).sum::<usize>() > USED_PATHS_BYTES_MAX {
-        return Err(refusal(ErrorCode::TooLarge, "VMs have too many files to check; remove it on a host"));
-    }
-    Ok(paths.into_iter().map(str::to_owned).collect())
 }

@@ -73,6 +73,7 @@ mod time_correction;
 pub mod two_factor;
 pub mod upgrade;
 mod upload_quota;
+mod used_paths;
 pub mod volume_content;
 mod warnings;
 pub mod watch;

@@ -49,6 +49,10 @@ pub trait Agent: Debug + Send + Sync {
     /// The size of a regular file on the host, bytes. None if it has no such file.
     async fn measure_file(&self, host: &str, path: &str) -> Result<Option<u64>, Fault>;
 
+    /// Those of the paths that the host has, each with what it leads to by links and backing files.
+    async fn follow_paths(&self, host: &str, paths: Vec<String>)
+    -> Result<Vec<(String, Vec<String>)>, Fault>;
+
     /// The files in the directory of a pool.
     async fn list_pool(
         &self,

@@ -2,20 +2,17 @@
 
 use std::fs::{DirEntry, File};
 use std::io::{self, Read as _};
-use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use dunlin_model::document::is_unprintable;
 use dunlin_model::image::{HEADER_BYTES, disk_in};
 use dunlin_model::pool_files::{PoolFile, PoolFiles};
 use rustix::fs::{FlockOperation, fcntl_lock};
 
+use super::paths::chain;
+
 /// Most files that are listed: each is opened, and all go into one message.
 const FILES_MAX: usize = 1_000;
-/// Longest name of a backing file that qcow2 allows, bytes.
-const BACKING_BYTES_MAX: u32 = 1_023;
-/// Most images of a backing chain that are followed, as in libvirt. It also ends a loop.
-const CHAIN_MAX: usize = 200;
 
 /// Lists the files.
 pub fn list(directory: &Path) -> io::Result<PoolFiles> {
@@ -54,24 +51,6 @@ fn refuse_managed(directory: &Path, data_dir: &Path) -> io::Result<()> {
         )));
     }
     Ok(())
-}
-
-/// The canonical paths of an image and of those on which it builds.
-pub(crate) fn chain(image: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let images = std::iter::successors(Some(image.to_owned()), |image| backing_file(image));
-    images.take(CHAIN_MAX).filter_map(|image| image.canonicalize().ok())
-}
-
-/// The file on which a qcow2 builds. Devices and pipes are not opened, since that can block.
-fn backing_file(image: &Path) -> Option<PathBuf> {
-    let file = image.is_file().then(|| File::open(image))?.ok()?;
-    let (mut magic, mut offset, mut length) = ([0; 4], [0; 8], [0; 4]);
-    file.read_exact_at(&mut magic, 0).ok().filter(|()| magic == *b"QFI\xfb")?;
-    file.read_exact_at(&mut offset, 8).and(file.read_exact_at(&mut length, 16)).ok()?;
-    let length = Some(u32::from_be_bytes(length)).filter(|bytes| (1..=BACKING_BYTES_MAX).contains(bytes))?;
-    let mut path = vec![0; length as usize];
-    file.read_exact_at(&mut path, u64::from_be_bytes(offset)).ok()?;
-    Some(image.parent()?.join(String::from_utf8(path).ok()?))
 }
 
 /// QEMU locks every image that it has open, by whichever path.
