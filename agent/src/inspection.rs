@@ -3,14 +3,13 @@
 mod parse;
 
 use std::io;
-use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_metrics::own_log;
 use dunlin_model::inspection::{HostDetails, HostInterface, HostPart, InspectHostRequest};
+use dunlin_program::{Deadline, ProgramError, command};
 use dunlin_storage::durable;
 use thiserror::Error;
-use tokio::process::Command;
 
 use crate::sample::proc_files;
 
@@ -19,10 +18,8 @@ const TOOL_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Error)]
 pub(crate) enum InspectionError {
-    #[error("cannot run {0}: {1}")]
-    Run(&'static str, io::Error),
-    #[error("{0} failed: {1}")]
-    Failed(&'static str, String),
+    #[error(transparent)]
+    Program(#[from] ProgramError),
     #[error("cannot parse the list of devices: {0}")]
     Parse(#[from] serde_json::Error),
     #[error("cannot read the agent's log: {0}")]
@@ -66,14 +63,5 @@ async fn log(request: &InspectHostRequest) -> Result<Vec<u8>, InspectionError> {
 }
 
 async fn run(program: &'static str, arguments: &[&str]) -> Result<Vec<u8>, InspectionError> {
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(TOOL_TIMEOUT, output).await.unwrap_or_else(|late| Err(late.into()));
-    let output = output.map_err(|error| InspectionError::Run(program, error))?;
-    if !output.status.success() {
-        return Err(InspectionError::Failed(
-            program,
-            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        ));
-    }
-    Ok(output.stdout)
+    Ok(dunlin_program::run(command(program).args(arguments), Deadline::After(TOOL_TIMEOUT)).await?)
 }

@@ -17,11 +17,14 @@ use dunlin_model::fnv::Fnv;
 use dunlin_model::network::{DEFAULT_NETWORK, HostNetwork};
 use dunlin_model::vm::{Nic, NicNetwork};
 use dunlin_network::{Mode, Networks};
+use dunlin_program::{Deadline, command};
 use thiserror::Error;
 
 use crate::config::{Config, Network};
 use crate::journal::Record;
 
+/// Longest run of `ip` or `tc`. They take milliseconds, unless the kernel is busy with thousands of other links.
+const TOOL_DEADLINE: Deadline = Deadline::After(std::time::Duration::from_secs(60));
 /// Why a NIC cannot be connected.
 #[derive(Debug, Error)]
 pub(crate) enum NetworkError {
@@ -52,15 +55,6 @@ pub(crate) enum NetworkError {
     Taken {
         /// The name of the interface.
         interface: String,
-    },
-    /// A program could not be run.
-    #[error("{arguments}: {source}")]
-    Run {
-        /// Its command line.
-        arguments: String,
-        /// The error of the system.
-        #[source]
-        source: io::Error,
     },
     /// A program has failed.
     #[error("{arguments}: {words}")]
@@ -293,14 +287,13 @@ pub(crate) async fn ip(arguments: &[&str]) -> Result<(), NetworkError> {
 
 /// Runs a program, and returns what it prints.
 pub(crate) async fn run(tool: &str, arguments: &[&str]) -> Result<String, NetworkError> {
-    let output = tokio::process::Command::new(tool).args(arguments).kill_on_drop(true).output().await;
-    let text = || format!("{tool} {}", arguments.join(" "));
-    let output = output.map_err(|source| NetworkError::Run { arguments: text(), source })?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    match dunlin_program::run(command(tool).args(arguments), TOOL_DEADLINE).await {
+        Ok(output) => Ok(String::from_utf8_lossy(&output).into_owned()),
+        Err(error) => Err(NetworkError::Refused {
+            arguments: format!("{tool} {}", arguments.join(" ")),
+            words: error.reason(),
+        }),
     }
-    let words = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(NetworkError::Refused { arguments: text(), words })
 }
 
 #[cfg(test)]

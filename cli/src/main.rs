@@ -12,6 +12,7 @@ mod habits;
 mod help;
 mod local;
 mod offline;
+mod program;
 mod setup;
 mod terraform;
 

@@ -7,6 +7,7 @@ mod function;
 mod inventory;
 mod names;
 mod plan;
+mod program;
 mod sysfs;
 mod usage;
 

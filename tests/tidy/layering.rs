@@ -78,22 +78,34 @@ const LAYERS: &[Layer] = &[
         ]),
     },
     Layer { name: "dunlin-metrics", below: &[], outside: Outside::Only(&[]) },
+    Layer {
+        name: "dunlin-program",
+        below: &["dunlin-model"],
+        outside: Outside::Only(&["rustix", "thiserror", "tokio"]),
+    },
     Layer { name: "dunlin-pki", below: &["dunlin-model"], outside: Outside::Any },
     Layer { name: "dunlin-libvirt-wire", below: &[], outside: Outside::Only(&["thiserror", "tokio"]) },
     Layer {
         name: "dunlin-drivers",
-        below: &["dunlin-appliance", "dunlin-domain-xml", "dunlin-libvirt-wire", "dunlin-model"],
+        below: &[
+            "dunlin-program",
+            "dunlin-appliance",
+            "dunlin-domain-xml",
+            "dunlin-libvirt-wire",
+            "dunlin-model",
+        ],
         outside: Outside::Any,
     },
-    Layer { name: "dunlin-network", below: &["dunlin-model"], outside: Outside::Any },
+    Layer { name: "dunlin-network", below: &["dunlin-program", "dunlin-model"], outside: Outside::Any },
     Layer {
         name: "dunlin-storage",
-        below: &["dunlin-drivers", "dunlin-model", "dunlin-pki"],
+        below: &["dunlin-program", "dunlin-drivers", "dunlin-model", "dunlin-pki"],
         outside: Outside::Any,
     },
     Layer {
         name: "dunlin-agent",
         below: &[
+            "dunlin-program",
             "dunlin-metrics",
             "dunlin-model",
             "dunlin-pki",
@@ -128,6 +140,7 @@ const LAYERS: &[Layer] = &[
     Layer {
         name: "dunlin-service",
         below: &[
+            "dunlin-program",
             "dunlin-history",
             "dunlin-metrics",
             "dunlin-model",

@@ -1,7 +1,5 @@
 //! Network namespaces for the hosts of a local cluster. A bridge connects them with the controllers.
 
-use std::process::Command;
-
 use super::record::FleetRecord;
 use super::subnet::holder;
 use dunlin_commands::failure::Failure;
@@ -62,7 +60,7 @@ pub(super) fn routes() -> Result<String, Failure> {
 }
 
 fn exists(words: &[&str]) -> bool {
-    Command::new("ip").args(words).output().is_ok_and(|output| output.status.success())
+    said(words).is_ok()
 }
 
 pub(super) fn ip(words: &[&str]) -> Result<(), Failure> {
@@ -70,13 +68,5 @@ pub(super) fn ip(words: &[&str]) -> Result<(), Failure> {
 }
 
 fn said(words: &[&str]) -> Result<String, Failure> {
-    let output = Command::new("ip")
-        .args(words)
-        .output()
-        .map_err(Failure::io("running ip (Debian package iproute2)"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::Local(format!("ip {}: {}", words.join(" "), said.trim())))
+    crate::program::run("ip", words)
 }

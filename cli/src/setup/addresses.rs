@@ -6,7 +6,7 @@ use dunlin_model::network::Subnet;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::service::run;
+use crate::program::run;
 
 /// Second numbers of the subnets 10.N.0.0/16 that are tried. The first is also that of `dunlin up`.
 const SUBNETS: std::ops::RangeInclusive<u8> = 78..=99;

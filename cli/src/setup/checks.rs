@@ -13,15 +13,17 @@ use dunlin_drivers::libvirt::LibvirtConfig;
 use dunlin_drivers::qemu::{QemuConfig, has_uefi};
 use dunlin_model::{ErrorCode, Fault};
 use dunlin_pki::JoinToken;
+use dunlin_program::distribution;
 use serde::Serialize;
 
-use super::service::{Service, run, runs_systemd};
+use super::service::{Service, runs_systemd};
+use crate::program::run;
 
 /// A larger difference between clocks is a warning, ms. It is measured in whole seconds.
 const CLOCK_ODD_MS: u64 = 3_000;
 /// A larger one is an error, ms, as for `doctor`: certificates would be renewed again and again.
 const CLOCK_BROKEN_MS: u64 = 600_000;
-const SET_CLOCK: &str = "apt install chrony, or timedatectl set-ntp true";
+const SET_CLOCK: &str = "install chrony, or run timedatectl set-ntp true";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -95,7 +97,9 @@ impl Checks {
             if service.is_installed() {
                 self.fine("services", format!("{unit} is installed"));
             } else {
-                let advice = format!("apt install ./{unit}_*.deb, or install its units from charts/systemd");
+                let file = if distribution().is_enterprise_linux() { "-*.rpm" } else { "_*.deb" };
+                let install = distribution().install(&[&format!("./{unit}{file}")]);
+                let advice = format!("{install}, or install its units from charts/systemd");
                 self.error("services", format!("{unit} is not installed"), advice);
             }
         }
@@ -255,7 +259,7 @@ impl Checks {
             } else {
                 (Grade::Error, "no VM")
             };
-            let advice = format!("apt install {}", facts.uefi_package.unwrap_or_default());
+            let advice = distribution().install(facts.uefi_package.as_slice());
             self.add(grade, "firmware", format!("there is no UEFI firmware: {left} can run"), advice);
         }
         self.program(
@@ -280,7 +284,7 @@ impl Checks {
                     grade,
                     check,
                     format!("{name} is missing: {lost}"),
-                    format!("apt install {package}"),
+                    distribution().install(&[package]),
                 );
             }
         }

@@ -1,9 +1,9 @@
 //! The controller or the agent of this machine: its files, and how it is started, by systemd or as a process in the background.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
+use crate::program::run;
 use clap::Args;
 use dunlin_client::IdentityFiles;
 use dunlin_commands::args::MemberArg;
@@ -235,14 +235,4 @@ pub(super) fn runs_systemd() -> bool {
 
 fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
     run("systemctl", arguments)
-}
-
-/// Runs a program of this machine, and returns its standard output.
-pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, Failure> {
-    let line = format!("{program} {}", arguments.join(" "));
-    let output = Command::new(program).args(arguments).output().map_err(Failure::io(&line))?;
-    if !output.status.success() {
-        return Err(Failure::Local(format!("{line}: {}", String::from_utf8_lossy(&output.stderr).trim())));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

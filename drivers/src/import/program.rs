@@ -1,11 +1,12 @@
 //! Runs programs of this machine.
 
-use std::process::Stdio;
+use std::time::Duration;
 
+use dunlin_program::{Cause, Deadline};
 use tokio::process::Command;
 
-/// Longest part of a program's message that an error repeats, characters.
-const WORDS_CHARS_MAX: usize = 300;
+/// How long a program may make no progress. That outlasts a slow download of the file that it reads.
+const DEADLINE: Deadline = Deadline::Stalled(Duration::from_secs(3_600));
 
 /// Why a program has failed.
 #[derive(Debug)]
@@ -31,16 +32,12 @@ impl ProgramError {
 
 /// Runs the program until it ends. Returns its standard output, unless that was redirected.
 pub(super) async fn run(command: &mut Command) -> Result<Vec<u8>, ProgramError> {
-    let ended = async { command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?.wait_with_output().await };
-    let output = ended.await.map_err(|e| match e.kind() {
-        std::io::ErrorKind::NotFound => ProgramError::Missing,
-        _ => ProgramError::Ended(None, e.to_string()),
-    })?;
-    if output.status.success() {
-        return Ok(output.stdout);
-    }
-    let words = String::from_utf8_lossy(&output.stderr);
-    let words =
-        words.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(WORDS_CHARS_MAX).collect();
-    Err(ProgramError::Ended(output.status.code(), words))
+    dunlin_program::run(command, DEADLINE).await.map_err(|error| match &error.cause {
+        Cause::Missing => ProgramError::Missing,
+        Cause::Failed { status, stderr, .. } if stderr.is_empty() => {
+            ProgramError::Ended(status.code(), String::new())
+        }
+        Cause::Failed { status, .. } => ProgramError::Ended(status.code(), error.to_string()),
+        Cause::Io(_) | Cause::TimedOut(_) => ProgramError::Ended(None, error.to_string()),
+    })
 }

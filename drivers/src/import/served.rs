@@ -29,9 +29,10 @@ impl Served {
     pub(super) fn open(&self, percent: &ReadPercent) -> io::Result<Reader> {
         let disk =
             nbd::serve_named(self.format, &self.name, &self.folder).map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => {
-                    io::Error::other(format!("{error}; on Debian, install qemu-utils"))
-                }
+                io::ErrorKind::NotFound => io::Error::other(format!(
+                    "{error}; install the package {}",
+                    dunlin_program::distribution().package("qemu-utils")
+                )),
                 _ => error,
             })?;
         Ok(Reader {

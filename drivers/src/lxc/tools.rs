@@ -1,11 +1,9 @@
 //! Runs the tools of LXC.
 
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Command;
-use tokio::time::timeout;
+use dunlin_program::{Cause, Deadline, command};
 
 use crate::error::DriverErrorKind;
 use crate::process_tree::{Fault, Place};
@@ -70,17 +68,13 @@ pub(super) async fn run_words(words: &[String]) -> Result<String, Fault> {
 
 async fn run_within(limit: Duration, words: &[String]) -> Result<String, Fault> {
     let (program, arguments) = words.split_first().ok_or_else(|| Fault::refused("no program"))?;
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
-    let late = || {
-        let limit_s = limit.as_secs();
-        Fault::new(DriverErrorKind::Deadline, format!("{program}: not finished within {limit_s} s"))
-    };
-    let output = timeout(limit, output).await.map_err(|_| late())?;
-    let output = output.map_err(|e| Fault::new(DriverErrorKind::Transient, format!("{program}: {e}")))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let said = if output.stderr.is_empty() { output.stdout } else { output.stderr };
-    let said: String = String::from_utf8_lossy(&said).trim().chars().take(WORDS_MAX).collect();
-    Err(Fault::refused(format!("{program}: {said} ({})", output.status)))
+    let ran = dunlin_program::run(command(program).args(arguments), Deadline::After(limit)).await;
+    ran.map(|output| String::from_utf8_lossy(&output).into_owned()).map_err(|error| match &error.cause {
+        Cause::Failed { status, stdout, stderr } => {
+            let message = if stderr.is_empty() { String::from_utf8_lossy(stdout) } else { stderr.into() };
+            Fault::refused(format!("{program}: {:.WORDS_MAX$} ({status})", message.trim()))
+        }
+        Cause::TimedOut(_) => Fault::new(DriverErrorKind::Deadline, error.to_string()),
+        Cause::Missing | Cause::Io(_) => Fault::new(DriverErrorKind::Transient, error.to_string()),
+    })
 }

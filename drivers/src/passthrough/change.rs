@@ -1,12 +1,12 @@
 //! Single changes of the host. Each can be undone any number of times, also if it was made only in part or not at all.
 
 use std::path::PathBuf;
-use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 
 use super::PassthroughError;
 use super::function::FunctionSettings;
+use super::program::run;
 use super::sysfs::{Sysfs, read, target, write};
 
 const VFIO: &str = "vfio-pci";
@@ -81,11 +81,7 @@ fn load_vfio(sysfs: &Sysfs, address: &str) -> Result<(), PassthroughError> {
     if sysfs.path("sys/bus/pci/drivers").join(VFIO).exists() {
         return Ok(());
     }
-    let cause = match Command::new("modprobe").arg(VFIO).output() {
-        Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        Err(error) => format!("modprobe: {error}"),
-    };
+    let Err(cause) = run("modprobe", &[VFIO]) else { return Ok(()) };
     Err(PassthroughError::Unavailable {
         address: address.to_owned(),
         why: format!("the kernel module {VFIO} is not loaded ({cause})"),

@@ -1,13 +1,12 @@
 //! The settings that a network card enforces for one of its SR-IOV functions (ip-link(8)).
 
-use std::process::Command;
-
 use dunlin_model::passthrough::HostDevice;
 use dunlin_model::vm::Mac;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::PassthroughError;
+use super::program::run;
 use super::sysfs::{Sysfs, entries, target};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -65,10 +64,7 @@ impl FunctionSettings {
 }
 
 fn ip(arguments: &[&str]) -> Result<Vec<u8>, PassthroughError> {
-    let cause = match Command::new("ip").args(arguments).output() {
-        Ok(output) if output.status.success() => return Ok(output.stdout),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        Err(error) => error.to_string(),
-    };
-    Err(PassthroughError::Function(format!("ip {}: {cause}", arguments.join(" "))))
+    run("ip", arguments).map_err(|error| {
+        PassthroughError::Function(format!("ip {}: {}", arguments.join(" "), error.reason()))
+    })
 }

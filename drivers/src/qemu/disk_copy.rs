@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use dunlin_program::unless_stalled;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
@@ -12,7 +13,6 @@ use tokio::process::{Child, Command};
 use super::disk_options::{DiskFile, DiskOptions};
 use super::fail;
 use super::snapshot_files::{run, words_of};
-use super::stall::unless_stalled;
 use crate::error::DriverErrorKind::{Deadline, Refused, Transient};
 use crate::hypervisor::{DriverResult, OnPercent};
 use crate::nbd::{self, NbdDisk};

@@ -84,7 +84,6 @@ mod snapshot;
 mod snapshot_copy;
 mod snapshot_files;
 mod sockets;
-mod stall;
 mod start;
 mod statistics;
 mod tap;

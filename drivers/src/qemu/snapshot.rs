@@ -20,6 +20,7 @@ use std::time::Duration;
 use dunlin_model::causes::chain;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::{Name, VmId};
+use dunlin_program::unless_stalled;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -29,7 +30,6 @@ use super::owner::{Answer, Owner, RETRY_EVERY, Reply, Verb};
 use super::record::Snapshotting;
 use super::save::{failed, part, remove, seal};
 use super::snapshot_files::{self as files, IMAGE_DEADLINE, Image, has_tag, images, snapshot};
-use super::stall::unless_stalled;
 use super::{
     COMMAND_DEADLINE, Handle, Qemu, SAVE_DEADLINE, VERB_DEADLINE, access, block_nodes, change_log, fail,
     firmware_state,

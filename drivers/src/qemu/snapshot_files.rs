@@ -6,10 +6,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::Name;
+use dunlin_program::{Cause, Deadline};
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::stall::unless_stalled;
 use super::{DiskFile, fail};
 use crate::error::DriverErrorKind::{Refused, Transient};
 use crate::hypervisor::{DriverResult, SnapshotParts};
@@ -174,17 +174,12 @@ async fn run_within(
     path: &Path,
     deadline: Duration,
 ) -> DriverResult<Vec<u8>> {
-    command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let failed = |e| fail(verb, Transient, format!("qemu-img: {e}"));
-    let child = command.spawn().map_err(failed)?;
-    let pid = child.id();
-    let run = unless_stalled(deadline, || pid, child.wait_with_output()).await;
-    let run = run.map_err(|_| fail(verb, Transient, format!("qemu-img timed out: {}", path.display())))?;
-    let run = run.map_err(failed)?;
-    match run.status.success() {
-        true => Ok(run.stdout),
-        false => Err(fail(verb, Refused, words_of(&run.stderr))),
-    }
+    let ran =
+        dunlin_program::run(command.stdin(input).stdout(Stdio::piped()), Deadline::Stalled(deadline)).await;
+    ran.map_err(|error| match &error.cause {
+        Cause::Failed { stderr, .. } => fail(verb, Refused, words_of(stderr.as_bytes())),
+        _ => fail(verb, Transient, format!("{error}: {}", path.display())),
+    })
 }
 
 /// The qcow2 file as a value for `--image-opts`, with its name escaped and its format given. QEMU finds out whether it is a block

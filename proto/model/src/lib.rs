@@ -32,6 +32,7 @@ pub mod desired;
 pub mod device_slots;
 pub mod dice;
 pub mod disk_usage;
+pub mod distribution;
 pub mod document;
 pub mod event;
 pub mod fault;

@@ -1,11 +1,10 @@
 //! IPMI 2.0 over LAN, by the program `ipmitool`.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::Secret;
 use dunlin_model::bmc::{Bmc, IpmiPrivilege};
-use tokio::process::Command;
+use dunlin_program::{Cause, Deadline};
 use uuid::Uuid;
 
 use super::{BmcError, Power, PowerRequest};
@@ -78,20 +77,19 @@ impl Ipmi {
     }
 
     async fn run(&self, command: &[&str]) -> Result<String, BmcError> {
-        let mut program = Command::new("ipmitool");
-        program.args(&self.options).args(command).stdin(Stdio::null()).kill_on_drop(true);
+        let mut program = dunlin_program::command("ipmitool");
         // It prefers this variable to IPMI_PASSWORD.
-        program.env("IPMITOOL_PASSWORD", self.password.expose());
-        let output = tokio::time::timeout(CALL_TIMEOUT, program.output()).await;
-        let output = output
-            .map_err(|_| BmcError::failed(format!("no response within {} s", CALL_TIMEOUT.as_secs())))?;
-        let output = output.map_err(|e| {
-            BmcError::failed(format!("cannot run ipmitool, which every controller needs for IPMI: {e}"))
-        })?;
-        if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        Err(BmcError::failed(format!("ipmitool: {}", reason(&String::from_utf8_lossy(&output.stderr)))))
+        program.args(&self.options).args(command).env("IPMITOOL_PASSWORD", self.password.expose());
+        let ran = dunlin_program::run(&mut program, Deadline::After(CALL_TIMEOUT)).await;
+        ran.map(|output| String::from_utf8_lossy(&output).into_owned()).map_err(|error| {
+            BmcError::failed(match &error.cause {
+                Cause::Failed { stderr, .. } => format!("ipmitool: {}", reason(stderr)),
+                Cause::TimedOut(limit) => format!("no response within {} s", limit.as_secs()),
+                Cause::Missing | Cause::Io(_) => {
+                    format!("cannot run ipmitool, which every controller needs for IPMI: {error}")
+                }
+            })
+        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_metrics::own_log;
@@ -10,6 +9,7 @@ use dunlin_model::inspection::{HostDetails, HostPart, InspectHostRequest, LOG_LI
 use dunlin_model::invalid::in_range;
 use dunlin_model::rights::Verb;
 use dunlin_model::{ControllerId, ErrorCode, Fault, Kind, Timestamp};
+use dunlin_program::{Deadline, command};
 use dunlin_state::State;
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -24,6 +24,8 @@ use crate::doctor::Finding;
 use crate::support::{Censor, without_url_secrets};
 use crate::{clock, fault};
 
+/// How long the journal may take: less than a client waits.
+const JOURNAL_DEADLINE: Deadline = Deadline::After(std::time::Duration::from_secs(20));
 /// Most hosts whose logs are in one bundle. Each log has up to 1 MiB.
 const HOSTS_MAX: u64 = 64;
 /// How long a machine may take to send its log. One that does not must not hold up the bundle.
@@ -155,12 +157,9 @@ pub async fn log(node: &Node, call: &Call) -> Result<Vec<String>, Fault> {
     let end = match file.map_err(unreadable)? {
         Some(end) => end,
         None => {
-            let mut journal = tokio::process::Command::new("journalctl");
-            journal
-                .args(own_log::journal_arguments(LOG_LINES_MAX, true))
-                .stdin(Stdio::null())
-                .kill_on_drop(true);
-            journal.output().await.map_err(unreadable)?.stdout
+            let arguments = own_log::journal_arguments(LOG_LINES_MAX, true);
+            let journal = dunlin_program::run(command("journalctl").args(arguments), JOURNAL_DEADLINE).await;
+            journal.map_err(|error| unreadable(error.into()))?
         }
     };
     Ok(own_log::last_lines(&end, LOG_LINES_MAX))

@@ -66,7 +66,10 @@ impl PoolVerbs for Ceph {
         if lacks_driver {
             return away(
                 order,
-                "QEMU cannot open RBD images; install the package qemu-block-extra".to_owned(),
+                format!(
+                    "QEMU cannot open RBD images; install the package {}",
+                    dunlin_program::distribution().package("qemu-block-extra")
+                ),
             );
         }
         self.probe(host.orders, order).await.unwrap_or_else(|error| away(order, error.to_string()))

@@ -12,13 +12,14 @@ use dunlin_drivers::qemu::{DiskFile, make_qcow2};
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::image::ImageFormat;
 use dunlin_model::vm::{Disk, DiskFormat, DiskSource};
+use dunlin_program::{Deadline, command};
 
 use super::{Need, Source, VolumeError, Volumes, image_file, image_of, linked};
 use crate::durable;
 use crate::images::{Images, Tell};
 
-/// Longest message of qemu-img that is passed on, characters.
-const WORDS_MAX: usize = 1024;
+/// How long `qemu-img` may make no progress. That outlasts an outage of its storage.
+const QEMU_IMG_DEADLINE: Deadline = Deadline::Stalled(std::time::Duration::from_secs(24 * 3600));
 
 /// What a disk is made from, with the image that it needs.
 pub(super) async fn source_of(
@@ -144,15 +145,7 @@ fn reflink(from: &Path, to: &Path) -> bool {
 }
 
 pub(crate) async fn qemu_img(disk: &Disk, arguments: &[&OsStr]) -> Result<(), VolumeError> {
-    let output = tokio::process::Command::new("qemu-img").args(arguments).kill_on_drop(true).output().await;
-    let output = output.map_err(|e| VolumeError::QemuImg {
-        disk: disk.name.to_string(),
-        words: format!("qemu-img could not be run: {e}"),
-    })?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let words = String::from_utf8_lossy(&output.stderr);
-    let words = words.trim().chars().take(WORDS_MAX).collect();
-    Err(VolumeError::QemuImg { disk: disk.name.to_string(), words })
+    let ran = dunlin_program::run(command("qemu-img").args(arguments), QEMU_IMG_DEADLINE).await;
+    ran.map(drop)
+        .map_err(|error| VolumeError::QemuImg { disk: disk.name.to_string(), words: error.to_string() })
 }

@@ -3,14 +3,15 @@
 //! Errors have the kind `NotFound`, `AlreadyExists`, `PermissionDenied` or `TimedOut` where Ceph says so.
 
 use std::io::{self, ErrorKind};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use dunlin_model::Secret;
 use dunlin_model::ceph::CephPool;
 use dunlin_model::vm::DiskAuth;
+use dunlin_program::{Cause, Deadline, ProgramError, command};
 use serde::de::DeserializeOwned;
-use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
 
 /// Longest wait for a monitor, s. It outlasts an election; by default Ceph tries a wrong key for five minutes.
 const CONNECT_TIMEOUT_S: u32 = 15;
@@ -18,6 +19,8 @@ const CONNECT_TIMEOUT_S: u32 = 15;
 const REQUEST_TIMEOUT_S: u32 = 60;
 /// Longest run of a program that makes only a few requests.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(120);
+/// Longest run of one whose requests grow with an image, such as a removal. Each of those has its own limit.
+const LONG_RUN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Longest message of a program that is passed on, characters.
 const MESSAGE_CHARS_MAX: usize = 512;
 
@@ -66,7 +69,7 @@ impl<'a> Client<'a> {
 
     /// A verb of `librbd.py`, with the name of an image if it takes one.
     pub fn librbd(&self, args: &[&str]) -> Request {
-        let mut command = Command::new(PYTHON);
+        let mut command = command(PYTHON);
         command.args([
             "-I",
             "-c",
@@ -93,7 +96,7 @@ impl<'a> Client<'a> {
     }
 
     fn request(&self, program: &str, args: &[&str]) -> Request {
-        let mut command = Command::new(program);
+        let mut command = command(program);
         // The host's own config may be that of another Ceph cluster.
         command.args(["--conf", "/dev/null", "--id", &self.auth.user]).args(args);
         self.configured(command)
@@ -107,8 +110,7 @@ impl<'a> Client<'a> {
             monitors.join(","),
             self.auth.password.as_ref().map_or("", Secret::expose),
         );
-        command.env("CEPH_ARGS", settings).env("LC_ALL", "C");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.env("CEPH_ARGS", settings);
         Request(command)
     }
 }
@@ -120,18 +122,9 @@ impl Request {
     }
 
     /// Runs the program with this stdin and deadline.
-    pub async fn run_with(self, stdin: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
-        let mut command = tokio::process::Command::from(self.0);
-        let mut child =
-            command.stdin(Stdio::piped()).kill_on_drop(true).spawn().map_err(|e| not_started(&e))?;
-        let run = async {
-            if let Some(mut pipe) = child.stdin.take() {
-                // A program that ends without reading says why itself.
-                let _ = pipe.write_all(stdin).await;
-            }
-            child.wait_with_output().await
-        };
-        stdout_of(tokio::time::timeout(timeout, run).await.map_err(|_| timed_out())??)
+    pub async fn run_with(mut self, stdin: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+        let command = self.0.stdin(dunlin_program::input(stdin)?);
+        dunlin_program::run(command, Deadline::After(timeout)).await.map_err(failure)
     }
 
     /// Runs the program and parses its response.
@@ -158,12 +151,18 @@ impl Request {
 
     /// Starts the program, with a pipe to its stdin.
     pub(super) fn spawn(mut self) -> io::Result<Child> {
-        self.0.stdin(Stdio::piped()).spawn().map_err(|e| not_started(&e))
+        self.0
+            .as_std_mut()
+            .env("LC_ALL", "C")
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|e| not_started(&e))
     }
 
     /// Runs the program on this thread, for as long as Ceph responds to its requests.
     pub fn run_blocking(mut self) -> io::Result<Vec<u8>> {
-        stdout_of(self.0.output().map_err(|e| not_started(&e))?)
+        dunlin_program::run_blocking(&mut self.0, Deadline::After(LONG_RUN_TIMEOUT)).map_err(failure)
     }
 }
 
@@ -187,18 +186,30 @@ fn timed_out() -> io::Error {
     )
 }
 
-pub(super) fn stdout_of(output: Output) -> io::Result<Vec<u8>> {
-    if output.status.success() {
-        Ok(output.stdout)
-    } else if output.status.code().is_none() {
-        Err(io::Error::new(
-            ErrorKind::Interrupted,
-            format!("a program of Ceph has crashed ({})", output.status),
-        ))
-    } else if output.stdout.starts_with(b"No such key") {
-        Err(ErrorKind::NotFound.into())
+fn failure(error: ProgramError) -> io::Error {
+    match error.cause {
+        Cause::Missing => not_started(&ErrorKind::NotFound.into()),
+        Cause::Io(error) => not_started(&error),
+        Cause::TimedOut(_) => timed_out(),
+        Cause::Failed { status, stdout, stderr } => ended_with(status, &stdout, &stderr),
+    }
+}
+
+pub(super) fn stdout_of(Output { status, stdout, stderr }: Output) -> io::Result<Vec<u8>> {
+    if status.success() {
+        Ok(stdout)
     } else {
-        Err(error_of(&String::from_utf8_lossy(&output.stderr)))
+        Err(ended_with(status, &stdout, &String::from_utf8_lossy(&stderr)))
+    }
+}
+
+fn ended_with(status: ExitStatus, stdout: &[u8], stderr: &str) -> io::Error {
+    if status.code().is_none() {
+        io::Error::new(ErrorKind::Interrupted, format!("a program of Ceph has crashed ({status})"))
+    } else if stdout.starts_with(b"No such key") {
+        ErrorKind::NotFound.into()
+    } else {
+        error_of(stderr)
     }
 }
 

@@ -5,13 +5,10 @@
 //!  lease.<host>    heartbeat, revoked.<epoch>
 //! ```
 
-use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt as _;
 
 use dunlin_model::HostId;
 use dunlin_model::ceph::CephPool;
-use rustix::fs::{MemfdFlags, memfd_create};
 use uuid::Uuid;
 
 use super::client::{Client, unless};
@@ -50,12 +47,9 @@ impl Folder for Object {
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        // From a pipe, `rados` would store a part if this process were killed.
-        let stdin = File::from(memfd_create("document", MemfdFlags::CLOEXEC)?);
-        stdin.write_all_at(content, 0)?;
         Client::of(&self.pool)
             .rados(&["setomapval", &self.name, name])
-            .reading(stdin)
+            .reading(dunlin_program::input(content)?)
             .run_blocking()
             .map(drop)
     }

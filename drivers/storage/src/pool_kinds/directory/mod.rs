@@ -6,14 +6,13 @@ pub mod marker;
 pub mod removals;
 mod teardown;
 
-use std::ffi::OsStr;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use dunlin_model::capabilities::HostPool;
 use dunlin_model::desired::PoolOrder;
+use dunlin_program::{Deadline, command};
 
 use super::{HostView, LOOK_INTERVAL, PoolVerbs, away};
 use crate::backups::Store;
@@ -21,6 +20,8 @@ use crate::durable;
 use crate::pools::{MARKER, PoolOrders};
 use marker::Marker;
 
+/// Longest run of a program. A probe gives up sooner, and a mount has a limit of its own.
+const PROGRAM_DEADLINE: Deadline = Deadline::After(std::time::Duration::from_secs(600));
 /// Free space is reported in steps of the total space divided by this: each step causes a write for every host that has the pool.
 const FREE_STEPS: u64 = 64;
 
@@ -127,14 +128,6 @@ async fn read_marker(path: &Path) -> Result<Option<Marker>, String> {
 
 /// Runs a program on a path. Returns its output, or its error message.
 pub(super) async fn run(program: &str, options: &[&str], path: &Path) -> Result<String, String> {
-    let mut command = tokio::process::Command::new(program);
-    command.args(options.iter().map(OsStr::new)).arg(path).env("LC_ALL", "C").stdin(Stdio::null());
-    let output = command.kill_on_drop(true).output().await;
-    let output = output.map_err(|e| format!("{program} could not be run: {e}"))?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let words = String::from_utf8_lossy(&output.stderr);
-    let words = words.trim().strip_prefix(program).unwrap_or(words.trim());
-    Err(words.trim_start_matches([':', ' ']).to_owned())
+    let ran = dunlin_program::run(command(program).args(options).arg(path), PROGRAM_DEADLINE).await;
+    ran.map(|output| String::from_utf8_lossy(&output).into_owned()).map_err(|error| error.reason())
 }

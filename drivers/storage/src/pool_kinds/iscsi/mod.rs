@@ -94,8 +94,11 @@ async fn look(host: HostView<'_>, order: &PoolOrder, target: &IscsiTarget) -> Ho
     let problem = match luns.is_empty() {
         true => format!("{target} has no disk LUNs, or exposes none to this host"),
         false if !host.drivers.borrow().values().any(opens_luns) => {
-            "no driver on this host can open LUNs; QEMU needs the package qemu-block-extra for that"
-                .to_owned()
+            let remedy = match dunlin_program::distribution().is_enterprise_linux() {
+                true => "the QEMU of Enterprise Linux has no iSCSI client, so use a SAN pool",
+                false => "QEMU needs the package qemu-block-extra for that",
+            };
+            format!("no driver on this host can open LUNs; {remedy}")
         }
         false => String::new(),
     };

@@ -136,9 +136,10 @@ async fn provide(host: HostView<'_>, share: &NfsShare, order: &PoolOrder) -> Res
             Ok(())
         }
         Err(said) if said.is_empty() || SILENCE.iter().any(|mark| said.contains(mark)) => Err(silent(share)),
-        Err(_) if !Path::new(HELPER).exists() => {
-            Err(failed("this host has no mount.nfs4; install the package nfs-common".to_owned()))
-        }
+        Err(_) if !Path::new(HELPER).exists() => Err(failed(format!(
+            "this host has no mount.nfs4; install the package {}",
+            dunlin_program::distribution().package("nfs-common")
+        ))),
         Err(said) => Err(failed(cure(share, &said))),
     }
 }

@@ -1,4 +1,4 @@
-//! Deadlines for work that grows with memory or disks. They run out only if the process that does the work reads and writes nothing.
+//! Deadlines for work that grows with memory or disks. They run out only if the process that does the work reads, writes and allocates nothing.
 
 use std::time::Duration;
 
@@ -9,12 +9,17 @@ use tokio::time::timeout;
 const PROGRESS_BYTES_MIN: u64 = 16 << 20;
 
 /// Waits for `work` as long as the process makes progress within each `limit`. If that cannot be measured, `limit` is for all of it.
-pub(super) async fn unless_stalled<T>(
+pub async fn unless_stalled<T>(
     limit: Duration,
     pid: impl Fn() -> Option<u32>,
     work: impl Future<Output = T>,
 ) -> Result<T, Elapsed> {
-    while_growing(limit, || pid().and_then(io_bytes).unwrap_or(0), Box::pin(work)).await
+    while_growing(
+        limit,
+        || pid().map_or(0, |pid| io_bytes(pid).unwrap_or(0) + memory_bytes(pid).unwrap_or(0)),
+        Box::pin(work),
+    )
+    .await
 }
 
 async fn while_growing<T>(
@@ -42,6 +47,14 @@ fn io_bytes(pid: u32) -> Option<u64> {
         .sum()
 }
 
+/// The memory that a process has touched; see `proc_pid_status(5)`. QEMU takes minutes to pin or preallocate that of a large guest.
+fn memory_bytes(pid: u32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let sizes =
+        status.lines().filter_map(|line| line.strip_prefix("VmHWM:").or(line.strip_prefix("HugetlbPages:")));
+    sizes.map(|size| Some(size.split_whitespace().next()?.parse::<u64>().ok()? << 10)).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time::{Instant, sleep};
@@ -60,5 +73,8 @@ mod tests {
         let own = || io_bytes(std::process::id()).unwrap();
         let before = own();
         assert!(own() > before, "reading the counters counts");
+        let before = memory_bytes(std::process::id()).unwrap();
+        let touched = std::hint::black_box(vec![1_u8; 64 << 20]);
+        assert!(memory_bytes(std::process::id()).unwrap() >= before + touched.len() as u64 / 2);
     }
 }
