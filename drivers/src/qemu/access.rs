@@ -87,7 +87,8 @@ impl Owner {
     /// Opens the files of a disk, and passes them to the running process.
     pub(super) async fn pass_disk(&self, disk: &LaunchDisk, read_only: bool) -> Result<Access, Fault> {
         let mut sets = self.new_fd_sets().await?;
-        let access = open(disk, read_only, fast_path::of(&self.site).await.aio, &mut sets).await?;
+        let events = super::aio_events::promise(fast_path::of(&self.site).await.aio, 1);
+        let access = open(disk, read_only, events.aio, &mut sets).await?;
         self.pass(sets).await?;
         Ok(access)
     }

@@ -32,7 +32,9 @@ use super::qmp::{Event, Qmp, QmpError};
 use super::record::{Record, STALE};
 use super::save::failed;
 use super::{ASKS_MAX, DEATH_DEADLINE, GREETING_DEADLINE, Handle, START_DEADLINE, Site};
-use super::{ceph_key, change_log, command, display_port, emulator, fast_path, incoming, machine, save};
+use super::{
+    aio_events, ceph_key, change_log, command, display_port, emulator, fast_path, incoming, machine, save,
+};
 use crate::error::DriverErrorKind::{Busy, Refused};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::{RecordError, RunDir};
@@ -41,6 +43,8 @@ use dunlin_model::vm::addresses::disk_key;
 
 /// How long a failed process may take to end, so that its log is complete.
 const LAST_WORDS_DEADLINE: Duration = Duration::from_secs(2);
+/// Longest time for QEMU to prepare the memory of a guest. At 4 s for each GiB, that is enough for 16 TiB.
+const PREPARATION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Part of QEMU's message about a disk that it cannot lock (its block/file-posix.c). A program that deletes a
 /// snapshot, perhaps on another host, locks the disk for a moment only.
 const IS_TAKEN: &str = "Is another process using the image";
@@ -162,7 +166,10 @@ pub(super) async fn bring_up(pending: PendingOwner, launch: Launch) {
         failed => {
             let fault = match failed {
                 Ok(Err(fault)) => fault,
-                _ => Fault::Refused("the guest did not start in time".to_owned()),
+                _ => Fault::Refused(format!(
+                    "the start has timed out: it has made no progress for {} s",
+                    START_DEADLINE.as_secs()
+                )),
             };
             let mut error = clean_up(&dir, slot.get(), fault).await;
             error.message = paths.put_into(&error.message);
@@ -210,8 +217,9 @@ async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -
     for disk in &mut launch.disks {
         ceph_key::add(disk).await?;
     }
+    let events = aio_events::promise(fast_path::of(&pending.site).await.aio, machine.io_threads);
     // Opened before the fork, which cannot be cancelled and would hang on a network share that does not answer.
-    let files = GuestFiles::open(&launch, fast_path::of(&pending.site).await.aio).await?;
+    let files = GuestFiles::open(&launch, events.aio).await?;
     *paths = files.sets.paths();
     let new = NewProcess {
         dir: pending.dir.clone(),
@@ -250,8 +258,16 @@ async fn connect(
     let pids: Vec<u32> = [process.id.pid].into_iter().chain(tpm_pid).collect();
     // The kernel takes milliseconds for that, in which QEMU starts up.
     let enter = on_own_thread(move || cgroup.map_or(Ok(()), |parent| cgroup::enter(&parent, &name, &pids)));
-    let (entered, wire) = tokio::join!(enter, Qmp::over(monitor, Instant::now() + GREETING_DEADLINE));
-    let wire = wire?;
+    // Before it responds, QEMU pins the memory of a guest with a PCI device, and fills huge pages.
+    let greeting = Qmp::over(monitor, Instant::now() + PREPARATION_MAX);
+    let (entered, wire) =
+        tokio::join!(enter, unless_stalled(GREETING_DEADLINE, || Some(process.id.pid), greeting));
+    let wire = wire.map_err(|_| {
+        Fault::NotYet(format!(
+            "QEMU has timed out: it has made no progress for {} s",
+            GREETING_DEADLINE.as_secs()
+        ))
+    })??;
     if let Err(error) = entered {
         tracing::warn!(vm = %record.vm, %error, "the guest stays in the agent's cgroup");
     }
