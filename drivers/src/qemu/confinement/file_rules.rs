@@ -4,6 +4,7 @@
 
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use landlock::{
@@ -22,6 +23,8 @@ const DEVICE_ACCESS: BitFlags<AccessFs> =
     landlock::make_bitflags!(AccessFs::{ReadFile | WriteFile | IoctlDev});
 /// QEMU's NAT reads it. It is often a link to a file below /run, which is replaced when it changes.
 const RESOLVER: &str = "/etc/resolv.conf";
+/// Where Debian and Ubuntu keep the modules of a QEMU that is updated under running guests.
+const OLD_MODULES: &str = "/run/qemu";
 
 /// Something of its own VM that a process may open by a path.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +66,10 @@ pub(super) fn ruleset(program: &Path, grants: &[Grant<'_>]) -> io::Result<OwnedF
 fn build(program: &Path, grants: &[Grant<'_>]) -> Result<Option<OwnedFd>, RulesetError> {
     let resolver = Path::new(RESOLVER).canonicalize().ok().map(|file| folder_or_file(&file, 1));
     let installed = program.canonicalize().ok().map(|file| installation(&file));
-    let readable = SYSTEM.map(PathBuf::from).into_iter().chain(resolver).chain(installed);
+    // A rule needs its folder to exist. One that cannot be made gets none.
+    let _ = std::fs::DirBuilder::new().mode(0o755).create(OLD_MODULES);
+    let readable =
+        SYSTEM.into_iter().chain([OLD_MODULES]).map(PathBuf::from).chain(resolver).chain(installed);
     let ruleset = Ruleset::default()
         .handle_access(AccessFs::from_all(LANDLOCK_ABI))?
         .scope(Scope::from_all(LANDLOCK_ABI))?
