@@ -33,8 +33,8 @@ pub(super) fn text(launch: &Launch, place: &Place, version: Version) -> Result<S
     let mut set = |key: &str, value: String| lines.push(format!("{key} = {value}\n"));
     let kind = if disk.path.is_dir() { "dir" } else { "loop" };
     set("lxc.uts.name", launch.name.to_string());
+    // Mounted at LXC's own place, since its AppArmor profile allows no other.
     set("lxc.rootfs.path", format!("{kind}:{}", line(&disk.path)?));
-    set("lxc.rootfs.mount", at(&format!("{}/rootfs", place.token))?);
     if disk.read_only {
         set("lxc.rootfs.options", "ro".to_owned());
     }

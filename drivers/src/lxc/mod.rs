@@ -105,8 +105,8 @@ impl Backend for Lxc {
     async fn plan(&self, launch: &Launch, place: &Place) -> Result<Vec<String>, Fault> {
         let text = config::text(launch, place, groups::Version::of_host())?;
         let folder = place.dir.file(&place.token);
-        let written = std::fs::create_dir_all(folder.join("rootfs"))
-            .and_then(|()| std::fs::write(folder.join("config"), text));
+        let written =
+            std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(folder.join("config"), text));
         written.map_err(|e| Fault::file("write", &folder.join("config"), &e))?;
         Ok(tools::words("lxc-start", place, &["-F"]))
     }

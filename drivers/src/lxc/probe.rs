@@ -49,7 +49,7 @@ fn tail(words: &str) -> &str {
 /// Runs a program of the host in a container that only shares the host's files, read-only.
 async fn try_out(lxc: &Lxc) -> Result<&'static str, Fault> {
     let dir = lxc.dir().join(format!("probe.{}", std::process::id()));
-    let made = std::fs::create_dir_all(dir.join("trial/rootfs"));
+    let made = std::fs::create_dir_all(dir.join("trial"));
     made.map_err(|e| Fault::file("make", &dir, &e))?;
     // Clearing a group kills what is in it, and other agents of this machine may probe at the same time.
     let group = format!("trial-{}", std::process::id());
@@ -66,7 +66,6 @@ async fn try_out(lxc: &Lxc) -> Result<&'static str, Fault> {
 
 async fn run_trial(dir: &Path, group: &str) -> Result<(), Fault> {
     let config = dir.join("trial/config");
-    let root = dir.join("trial/rootfs");
     // With a memory limit, as all guests have. Where control groups are hidden, as in `ip netns exec`, a container
     // without limits would still run.
     let bound = match super::groups::Version::of_host() {
@@ -74,12 +73,12 @@ async fn run_trial(dir: &Path, group: &str) -> Result<(), Fault> {
         super::groups::Version::V2 => "lxc.cgroup2.memory.max",
     };
     let text = format!(
-        "lxc.rootfs.path = dir:/\nlxc.rootfs.options = ro\nlxc.rootfs.mount = {}\nlxc.net.0.type = empty\n\
+        "lxc.rootfs.path = dir:/\nlxc.rootfs.options = ro\nlxc.net.0.type = empty\n\
          lxc.cgroup.dir = {}\n{bound} = {TRIAL_BYTES}\n",
-        root.display(),
         super::groups::of(group),
     );
     std::fs::write(&config, text).map_err(|e| Fault::file("write", &config, &e))?;
     let dir = dir.to_string_lossy();
-    run_words(&words(&["lxc-execute", "-n", "trial", "-P", &dir, "--", "/bin/true"])).await.map(drop)
+    // As for guests: other programs of LXC have no AppArmor profile.
+    run_words(&words(&["lxc-start", "-n", "trial", "-P", &dir, "-F", "--", "/bin/true"])).await.map(drop)
 }
