@@ -85,12 +85,14 @@ struct Steps<'a> {
 
 impl Steps<'_> {
     /// Makes the bridge if it is missing. Returns whether it has yet to be configured.
-    fn add_bridge(&mut self) -> bool {
+    fn add_bridge(&mut self, options: &str) -> bool {
         let link = self.kernel.links.get(&self.bridge);
         if link.is_none() {
             // Without snooping, multicast follows a guest that moves.
-            self.script
-                .ip(format!("link add name {} type bridge forward_delay 0 mcast_snooping 0", self.bridge));
+            self.script.ip(format!(
+                "link add name {}{options} type bridge forward_delay 0 mcast_snooping 0",
+                self.bridge
+            ));
         }
         !link.is_some_and(Link::is_up)
     }
@@ -112,7 +114,7 @@ impl Steps<'_> {
 
     /// A bridge on which the host itself takes no part.
     fn plain_bridge(&mut self) {
-        if self.add_bridge() {
+        if self.add_bridge("") {
             self.script.disable_ipv6(&self.bridge);
             self.script.ip(format!("link set dev {} arp off up", self.bridge));
         }
@@ -139,7 +141,8 @@ impl Steps<'_> {
 
     fn gateway(&mut self) {
         let (spec, bridge) = (&self.network.spec, self.bridge.clone());
-        if self.add_bridge() {
+        // From the start, or udev would replace the random address at any moment (`MACAddressPolicy=persistent`).
+        if self.add_bridge(&format!(" address {GATEWAY_MAC}")) {
             self.script.sysctl(format!("ipv4/conf/{bridge}/arp_ignore"), "1");
             for (key, value) in
                 [("accept_ra", "0"), ("accept_dad", "0"), ("addr_gen_mode", "1"), ("disable_ipv6", "0")]
