@@ -10,6 +10,7 @@ mod plan;
 mod program;
 mod sysfs;
 mod usage;
+mod vgpu_memory;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -105,6 +106,7 @@ impl Passthrough {
     /// The devices as they are now. `is_unknown`: the cluster does not know that this VM has any, as after a restore.
     pub fn inventory(&mut self, is_unknown: impl Fn(VmId) -> bool) -> Inventory {
         let mut inventory = inventory::scan(&self.sysfs);
+        vgpu_memory::limit(&self.sysfs, &mut inventory.devices);
         self.names.describe(&self.sysfs, &mut inventory.devices);
         for device in &mut inventory.devices {
             if let Some(vm) = self.holder(device).filter(|vm| is_unknown(*vm)) {

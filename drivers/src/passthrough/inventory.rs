@@ -7,6 +7,7 @@ use dunlin_model::passthrough::{HOST_DEVICES_MAX, HostBus, HostDevice};
 
 use super::sysfs::{BRIDGE, Sysfs, entries, number, read, target};
 use super::usage::Usage;
+use super::vgpu_memory::has_vgpu;
 
 /// How the UUIDs of the mediated devices begin that are created here.
 pub(super) const MDEV_PREFIX: &str = "d07117";
@@ -91,11 +92,9 @@ fn group_problem(sysfs: &Sysfs, usage: &Usage, address: &str) -> Option<String> 
 fn duty(sysfs: &Sysfs, usage: &Usage, address: &str) -> Option<String> {
     let folder = sysfs.pci(address);
     let is_set = |name: &str| number(folder.join(name)).is_some_and(|value| value > 0);
-    let types = folder.join("mdev_supported_types");
-    let has_mdevs = entries(&types).iter().any(|name| !entries(types.join(name).join("devices")).is_empty());
     let duties = [
         (is_set("sriov_numvfs"), "has SR-IOV functions"),
-        (has_mdevs || is_set("nvidia/current_vgpu_type"), "has vGPUs"),
+        (has_vgpu(&folder), "has vGPUs"),
         (read(folder.join("class")).starts_with(BRIDGE), "is part of the chipset"),
     ];
     usage
