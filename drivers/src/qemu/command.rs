@@ -200,7 +200,8 @@ pub(super) fn escaped(path: &Path) -> String {
 
 fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     let spec = &launch.spec;
-    words.pair("-name", format!("guest={},process={}", launch.name, launch.name));
+    // The process keeps its name, by which Debian's packages find that they have to keep its modules.
+    words.pair("-name", format!("guest={}", launch.name));
     words.pair("-uuid", spec.uuid.unwrap_or(launch.vm.0).to_string());
     for (key, text) in &spec.smbios {
         words.pair("-smbios", format!("type=1,{key}={}", text.replace(',', ",,")));
@@ -317,6 +318,9 @@ fn tpm(words: &mut Words, fd: RawFd, device: &str) {
 fn accel(accel: Accel, spec: &VmSpec, ports: &PciPorts) -> String {
     let cache_mib = if spec.mem_mib < LARGE_GUEST_MIB { TCG_CACHE_MIB } else { LARGE_TCG_CACHE_MIB };
     match accel {
+        Accel::Kvm if ports.cpu.as_ref().is_some_and(|cpu| cpu.has_split_irqchip) => {
+            "kvm,kernel-irqchip=split".to_owned()
+        }
         Accel::Kvm => "kvm".to_owned(),
         // A new thread needs a free region of the cache, and QEMU aborts if there is none (its tcg/region.c).
         _ if ports.vcpus.is_some() => format!("tcg,tb-size={cache_mib},thread=single"),

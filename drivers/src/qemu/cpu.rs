@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::capabilities::Accel;
-use dunlin_model::vm::{CpuLevel, GuestOs, VmSpec};
+use dunlin_model::vm::{CpuLevel, GuestOs, Topology, VmSpec};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -26,6 +26,8 @@ const ENLIGHTENMENTS: [&str; 10] = [
 ];
 /// Further ones, which not every kernel has. They are a part of the recorded CPU.
 pub(super) const NEWER_ENLIGHTENMENTS: &str = "hv-tlbflush,hv-frequencies,hv-stimer-direct";
+/// The APIC IDs that interrupts can address in eight bits. The next one is for broadcasts.
+const XAPIC_IDS: u32 = 255;
 
 /// The host's CPU with both, for a probe.
 pub(super) fn with_all_enlightenments() -> String {
@@ -53,11 +55,15 @@ pub(super) fn option(spec: &VmSpec, accel: Accel) -> String {
 pub(super) struct RecordedCpu {
     pub(super) accel: Accel,
     option: String,
+    /// KVM leaves the IOAPIC to QEMU. Only then does it offer the extended destination ID, without which Linux leaves CPUs with APIC
+    /// IDs above 255 offline.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_split_irqchip: bool,
 }
 
 impl RecordedCpu {
     pub(super) fn new(spec: &VmSpec, accel: Accel) -> Self {
-        let mut cpu = Self { accel, option: option(spec, accel) };
+        let mut cpu = Self { accel, option: option(spec, accel), has_split_irqchip: false };
         if accel != Accel::Kvm && CpuLevel::named(spec.cpu_model_name()) >= Some(CpuLevel::V3) {
             // TCG lets a guest enable XSAVE only if the CPU has one of its extensions (`cr4_reserved_bits` in QEMU). Linux hangs otherwise.
             cpu.add_defaults("+xsaveopt");
@@ -70,6 +76,22 @@ impl RecordedCpu {
         let has_choice = spec.cpu_model.contains("hv-") || spec.cpu_model.contains("hv_");
         if (spec.os, self.accel) == (GuestOs::Windows, Accel::Kvm) && !has_choice {
             self.add_defaults(NEWER_ENLIGHTENMENTS);
+        }
+    }
+
+    /// Adapts the CPU to many vCPUs, and to PCI devices of the host. `offered` are the host's features.
+    pub(super) fn enlarge(&mut self, spec: &VmSpec, has_pci_devices: bool, offered: &BTreeSet<String>) {
+        if self.accel != Accel::Kvm || !spec.arch().is_x86() {
+            return;
+        }
+        self.has_split_irqchip = highest_apic_id(spec) >= XAPIC_IDS;
+        // With the 40 address bits of a named model, OVMF has no room for BARs of 64 GiB. Such guests never migrate live.
+        if has_pci_devices && !matches!(self.model(), "host" | "max") {
+            self.add_defaults(if offered.contains("pdpe1gb") {
+                "host-phys-bits=on,+pdpe1gb"
+            } else {
+                "host-phys-bits=on"
+            });
         }
     }
 
@@ -119,6 +141,14 @@ impl RecordedCpu {
     }
 }
 
+/// Threads and cores each take a whole number of bits (QEMU's include/hw/i386/topology.h).
+fn highest_apic_id(spec: &VmSpec) -> u32 {
+    let Topology { sockets, threads } = spec.guest_topology();
+    let (sockets, threads) = (sockets.max(1), threads.max(1));
+    let cores = spec.possible_cpus().div_ceil(sockets * threads).max(1);
+    ((sockets - 1) * cores.next_power_of_two() + cores - 1) * threads.next_power_of_two() + threads - 1
+}
+
 /// The arguments of `query-cpu-model-expansion`. The process of a guest applies the flags of its own `-cpu` to the model.
 pub(super) fn expansion_request(model: &str) -> Value {
     json!({ "type": "static", "model": { "name": model } })
@@ -133,6 +163,24 @@ pub(super) fn features(expansion: &Value) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn large_guests_get_what_they_need() {
+        let enlarged = |cpus, sockets, model: &str, has_pci_devices| {
+            let topology = Topology { sockets, threads: 1 };
+            let spec = VmSpec { cpus, topology, cpu_model: model.to_owned(), ..VmSpec::new(64) };
+            let mut cpu = RecordedCpu::new(&spec, Accel::Kvm);
+            cpu.enlarge(&spec, has_pci_devices, &["pdpe1gb".to_owned()].into());
+            (cpu.has_split_irqchip, cpu.option)
+        };
+        assert_eq!(enlarged(255, 1, "EPYC", false), (false, "EPYC".to_owned()));
+        assert_eq!(
+            enlarged(256, 1, "EPYC,-pdpe1gb", true),
+            (true, "EPYC,host-phys-bits=on,+pdpe1gb,-pdpe1gb".to_owned())
+        );
+        // Each socket of 66 cores takes 128 IDs.
+        assert_eq!(enlarged(198, 3, "host", true), (true, "host".to_owned()));
+    }
 
     #[test]
     fn a_newer_host_gives_the_same_cpu_and_an_older_one_refuses() {

@@ -12,7 +12,7 @@ use super::pci::PciPorts;
 use super::sockets::{Memory, Vcpus};
 use super::tuning::{self, Tuning};
 use super::{Site, command, emulator, fast_path, probe, save, tap};
-use crate::hypervisor::{Launch, LaunchMode};
+use crate::hypervisor::{Launch, LaunchDevice, LaunchMode};
 
 /// The machine of a new process.
 #[derive(Debug)]
@@ -43,6 +43,11 @@ pub(super) async fn choose(site: &Site, launch: &Launch, pci: &mut PciPorts) -> 
         let cpu = pci.cpu.insert(RecordedCpu::new(spec, accel));
         if fast_path::of(site).await.newer_enlightenments {
             cpu.enlighten(spec);
+        }
+        if launch.level >= Level::LARGE_MACHINES {
+            let has_pci_devices =
+                launch.devices.iter().any(|device| matches!(device, LaunchDevice::Vfio { .. }));
+            cpu.enlarge(spec, has_pci_devices, &hardware.cpu_features);
         }
         (pci.vcpus, pci.memory) = (Vcpus::of(spec), Memory::of(spec));
         if pci.taken.values().any(|device| pci.is_beyond_scan(device.port)) {

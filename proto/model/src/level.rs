@@ -340,6 +340,10 @@ impl Level {
     pub const TIME_CORRECTIONS: Self = Self(6);
     /// The cluster backs itself up on a schedule.
     pub const CLUSTER_BACKUPS: Self = Self(6);
+    /// A guest under KVM can use more than 255 vCPUs, and devices with large BARs.
+    pub const LARGE_MACHINES: Self = Self(6);
+    /// Hosts report their distribution, what its QEMU lacks, and the guests that run a replaced one.
+    pub const HOST_SOFTWARE: Self = Self(6);
     /// A storage pool can be followed, adopted again and forgotten.
     pub const POOL_OWNERSHIP: Self = Self(6);
     /// A backup whose manifest cannot be read is listed, even if the cluster did not know it.
