@@ -83,7 +83,8 @@ struct Target {
 pub(super) fn find(arch: Arch, machine: MachineType, secure_boot: bool) -> Result<Firmware, String> {
     find_in(&DESCRIPTIONS.map(Path::new), arch, machine, secure_boot).ok_or_else(|| {
         let kind = if secure_boot { "UEFI firmware for secure boot" } else { "UEFI firmware" };
-        format!("this host has no {kind}: install Debian's {}", arch.facts().uefi_package.unwrap_or_default())
+        let package = dunlin_program::distribution().package(arch.facts().uefi_package.unwrap_or_default());
+        format!("this host has no {kind}: install the package {package}")
     })
 }
 

@@ -11,7 +11,7 @@ use dunlin_appliance::uefi::{Settings, Variables};
 use dunlin_model::Timestamp;
 use dunlin_model::vm::{Uefi, VmSpec};
 
-use super::firmware_state;
+use super::{firmware_state, secure_boot_keys};
 use crate::hypervisor::{Launch, LaunchMode};
 use crate::run_dir::RunDir;
 
@@ -45,7 +45,11 @@ pub(super) fn follow_secure_boot(
     let (before, followed) = (variables.clone(), variables.settings());
     let host_keys = || {
         io::Result::Ok(
-            keyed.map(fs::read).transpose()?.and_then(|file| Variables::read(&file)).unwrap_or_default(),
+            keyed
+                .map(secure_boot_keys::completed)
+                .transpose()?
+                .and_then(|file| Variables::read(&file))
+                .unwrap_or_default(),
         )
     };
     match (uefi.secure_boot, before.platform_key()) {

@@ -10,7 +10,7 @@ use dunlin_appliance::uefi::{Variables, default_loader, find_loader};
 use dunlin_model::hex;
 use dunlin_model::vm::{Boot, DiskSource, Uefi};
 
-use super::{DiskFile, firmware_changes};
+use super::{DiskFile, firmware_changes, secure_boot_keys};
 use crate::hypervisor::{Launch, LaunchDisk, LaunchMode};
 
 /// Most disks that are searched. Each takes a process, and the boot disk is nearly always the first.
@@ -42,7 +42,7 @@ pub(super) fn of(launch: &Launch, uefi: &Uefi, template: &Path, folder: &Path) -
         variables.boot_from(&loader);
     }
     variables.note_settings(firmware_changes::settings_of(&launch.spec));
-    let mut template = std::fs::read(template)?;
+    let mut template = secure_boot_keys::completed(template)?;
     if !launch.spec.arch().is_x86() {
         format_if_blank(&mut template);
     }

@@ -8,6 +8,7 @@ mod settings;
 mod store;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 use dunlin_model::vm::Uefi;
 use dunlin_model::vm::firmware::INITIAL_VARIABLES_BYTES_MAX;
@@ -17,6 +18,7 @@ pub use self::loader::{default_loader, find_loader};
 pub use self::settings::Settings;
 use self::store::Variable;
 pub use self::store::Variables;
+pub use self::trust::{AUTHORITIES, Authority};
 use crate::disk::field;
 use crate::{Loss, Remark};
 
