@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use dunlin_model::capabilities::{HostCapabilities, IMAGES_TOLD_MAX, SET_ASIDE_TOLD_MAX};
+use dunlin_model::capabilities::{
+    DriverName, HostCapabilities, IMAGES_TOLD_MAX, OUTDATED_GUESTS_MAX, SET_ASIDE_TOLD_MAX,
+};
 use dunlin_storage::disks::disk_room::taken_bytes;
 
 use crate::converge::SET_ASIDE;
@@ -60,10 +62,27 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         problems: problems.into_keys().collect(),
         pools: host.pools.seen.borrow().clone(),
         transferred_volumes: host.pools.transferred.borrow().values().flat_map(BTreeMap::clone).collect(),
+        distribution: dunlin_program::distribution().0.clone(),
+        outdated_guests: outdated_guests(host),
         maintenance_program: crate::maintenance::program(host),
         libguestfs: dunlin_drivers::guestfs::is_installed(),
         set_aside: set_aside(&host.config.data_dir.join(SET_ASIDE)),
     }
+}
+
+/// The link to a program that was replaced ends in ` (deleted)`; see `proc_pid_exe(5)`.
+fn outdated_guests(host: &Host) -> BTreeSet<uuid::Uuid> {
+    let is_replaced = |pid| {
+        std::fs::read_link(format!("/proc/{pid}/exe"))
+            .is_ok_and(|file| file.to_string_lossy().ends_with(" (deleted)"))
+    };
+    let guests = host.vms.local_processes(|assignment| assignment.spec.driver == DriverName::Qemu);
+    guests
+        .iter()
+        .filter(|guest| is_replaced(guest.pid))
+        .map(|guest| guest.vm.0)
+        .take(OUTDATED_GUESTS_MAX)
+        .collect()
 }
 
 /// The UUID from the firmware's SMBIOS tables, which a BMC reports too. Only root can read it.

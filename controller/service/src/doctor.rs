@@ -10,6 +10,7 @@ mod controllers;
 mod devices;
 mod ha;
 mod headroom;
+mod host_software;
 mod hosts;
 mod isolation;
 mod logins;
@@ -150,6 +151,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     controllers::addresses(members, &mut found);
     clocks::compared(state, members, asker_ahead_ms, &mut found);
     architectures::check(state, &mut found);
+    host_software::check(state, &mut found);
     clocks::log_time(state, now, &mut found);
     for member in members {
         if let Some(report) = &member.report {

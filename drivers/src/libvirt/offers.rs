@@ -180,6 +180,7 @@ impl Offers {
             cpu_features: Default::default(),
             fallbacks: Vec::new(),
             cpu_tune_problem: String::new(),
+            gaps: std::collections::BTreeSet::new(),
             emulators: Arch::NATIVE.others().filter_map(emulator).collect(),
         }
     }

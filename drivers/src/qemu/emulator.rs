@@ -32,7 +32,7 @@ async fn find(site: &Site, arch: Arch) -> Option<Installed> {
     let exists = |file: &PathBuf| file.is_absolute() && file.is_file();
     let beside = Some(site.config.binary.with_file_name(name)).filter(exists);
     let program = beside.or_else(|| Some(program::locate(Path::new(name))).filter(exists))?;
-    let (Offers { version, machines, hardware, cpu_models, powers }, problem) =
+    let (Offers { version, machines, hardware, cpu_models, powers, .. }, problem) =
         match probe::emulated_offers(&program, arch).await {
             Ok(offers) => (offers, String::new()),
             Err(why) => (Offers::default(), format!("{} does not answer: {why}", program.display())),
@@ -54,7 +54,7 @@ pub(super) async fn for_guest(site: &Site, arch: Arch) -> Result<(&Path, &Hardwa
         Some(emulator) => Err(Fault::Refused(emulator.report.problem.clone())),
         None => Err(Fault::Refused(format!(
             "this host cannot emulate {arch}: install {}, and restart the agent",
-            arch.facts().package
+            dunlin_program::distribution().package(arch.facts().package)
         ))),
     }
 }

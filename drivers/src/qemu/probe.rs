@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::confinement::{self, Confinement, Support};
 use super::pci::PCI_PANIC;
 use super::qmp::{Qmp, QmpError};
-use super::{Site, command, cpu, emulator, fast_path, firmware, kvm, network_disk, tls};
+use super::{Site, command, cpu, emulator, fast_path, firmware, gaps, kvm, network_disk, tls};
 
 /// Deadline of a probe. QEMU starts within 0.1 s, and without KVM its firmware needs as long again for its first output.
 const PROBE_DEADLINE: Duration = Duration::from_secs(20);
@@ -88,6 +88,7 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             }
             found.cpu_models = offers.cpu_models;
             found.powers = offers.powers;
+            found.gaps = offers.gaps;
             found.emulators = emulators.iter().map(|emulator| emulator.report.clone()).collect();
             found.cpu_tune_problem.clone_from(&support.cpu_tune_problem);
             found.unconfined = support.gaps.join("; ");
@@ -113,9 +114,8 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
 }
 
 async fn runs(program: &str) -> bool {
-    let mut command = Command::new(program);
-    command.arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().await.is_ok_and(|status| status.success())
+    let deadline = dunlin_program::Deadline::After(PROBE_DEADLINE);
+    dunlin_program::run(dunlin_program::command(program).arg("--version"), deadline).await.is_ok()
 }
 
 /// Whether KVM runs a vCPU on this host. Tried only once, since it cannot change while the kernel runs.
@@ -178,6 +178,7 @@ pub(super) struct Offers {
     pub(super) hardware: Hardware,
     pub(super) cpu_models: BTreeSet<String>,
     pub(super) powers: BTreeSet<DriverPower>,
+    pub(super) gaps: BTreeSet<String>,
 }
 
 async fn offers(site: &Site) -> Result<Offers, String> {
@@ -185,6 +186,7 @@ async fn offers(site: &Site) -> Result<Offers, String> {
     query(&site.config.binary, on_kvm, |qmp| async move {
         let mut offers = machine_offers(&qmp, arch, on_kvm).await?;
         offers.powers.extend(functions(&qmp).await?);
+        offers.gaps = gaps::find(&qmp, arch).await;
         Ok(offers)
     })
     .await
@@ -310,6 +312,7 @@ async fn machine_offers(qmp: &Qmp, arch: Arch, on_kvm: bool) -> Result<Offers, Q
         hardware,
         cpu_models,
         powers: parts(qmp, arch).await,
+        gaps: BTreeSet::new(),
     })
 }
 

@@ -162,6 +162,7 @@ impl Hypervisor for SimDriver {
             cpu_features: Default::default(),
             fallbacks: Vec::new(),
             cpu_tune_problem: String::new(),
+            gaps: std::collections::BTreeSet::new(),
             emulators: Vec::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! What a host can do. Everything here was tried on the host, not assumed, and says how it was found out.
 
 mod emulator;
+mod gap;
 mod pool;
 mod problem;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::emulator::Emulator;
+pub use self::gap::Gap;
 pub use self::pool::{FREE_MIN_PERCENT, HostPool, Lun};
 pub use self::problem::HostProblem;
 use crate::local_pool::is_local;
@@ -102,10 +104,19 @@ pub struct HostCapabilities {
     /// Volumes whose records in their pools name another project than the restored backup, by UID, with that project.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub transferred_volumes: BTreeMap<Uuid, Name>,
+    /// Its distribution and version, such as `debian 13`. Empty: unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub distribution: String,
+    /// UIDs of the VMs whose program has been replaced since their start, as by an update of QEMU; at most 1,024.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub outdated_guests: BTreeSet<Uuid>,
 }
 
 /// Most disks set aside that a host reports. If there are more, it reports the rest once some of these are removed.
 pub const SET_ASIDE_TOLD_MAX: usize = 64;
+
+/// Most outdated guests that a host reports: more than it usually has.
+pub const OUTDATED_GUESTS_MAX: usize = 1_024;
 
 /// Most images that a host reports, those used last. Without the others the scheduler only scores the host a little lower.
 pub const IMAGES_TOLD_MAX: usize = 64;
@@ -145,9 +156,10 @@ impl HostCapabilities {
     /// The lowest feature level at which every controller and agent can read these capabilities.
     #[must_use]
     pub fn level(&self) -> Level {
-        let newer = |driver: &DriverCapabilities| {
-            !driver.away.is_empty() || driver.accels.iter().any(|probe| probe.accel == Accel::Hypervisor)
-        };
+        let has_gaps = self.drivers.iter().any(|driver| !driver.gaps.is_empty());
+        if has_gaps || !self.distribution.is_empty() || !self.outdated_guests.is_empty() {
+            return Level::HOST_SOFTWARE;
+        }
         if self.drivers.iter().any(|driver| !driver.unconfined.is_empty()) {
             return Level::CONFINEMENT;
         }
@@ -206,6 +218,14 @@ impl HostCapabilities {
         if !self.pools.is_empty() {
             return Level::POOLS;
         }
+        self.level_without_pools()
+    }
+
+    /// The same for a host of the time before storage pools.
+    fn level_without_pools(&self) -> Level {
+        let newer = |driver: &DriverCapabilities| {
+            !driver.away.is_empty() || driver.accels.iter().any(|probe| probe.accel == Accel::Hypervisor)
+        };
         let more = !self.images.is_empty() || self.drivers.iter().any(newer);
         let more = if more { Level::MORE_OF_HOSTS } else { Level::OLDEST };
         self.drivers
@@ -221,6 +241,10 @@ impl HostCapabilities {
         self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
         self.libguestfs &= level >= Level::BACKUP_FILES;
         self.transferred_volumes.retain(|_, _| level >= Level::RECORDED_SETTINGS);
+        if level < Level::HOST_SOFTWARE {
+            (self.distribution, self.outdated_guests) = Default::default();
+            self.drivers.iter_mut().for_each(|driver| driver.gaps.clear());
+        }
         if level < Level::CONFINEMENT {
             self.drivers.iter_mut().for_each(|driver| driver.unconfined.clear());
         }
@@ -359,6 +383,9 @@ pub struct DriverCapabilities {
     /// The other architectures that it runs. The fields above are about the host's own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emulators: Vec<Emulator>,
+    /// Parts that its hypervisor or firmware lacks on this host: `copy-before-write`, `writable-vmdk` or `secure-boot-2023`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub gaps: BTreeSet<String>,
 }
 
 impl DriverCapabilities {

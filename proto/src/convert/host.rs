@@ -85,6 +85,8 @@ mod capabilities {
         maintenance_program,
         libguestfs,
         transferred_volumes,
+        distribution,
+        outdated_guests,
     });
 
     records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, lock, luns, warnings, has_barrier, is_server, backups_version, leftovers, damage_met as damage_met_ms });
@@ -105,6 +107,7 @@ mod capabilities {
         cpu_features,
         fallbacks,
         cpu_tune_problem,
+        gaps,
         emulators,
     });
 

@@ -72,6 +72,7 @@ fn driver() -> impl Strategy<Value = DriverCapabilities> {
             cpu_features: Default::default(),
             fallbacks: Vec::new(),
             cpu_tune_problem: String::new(),
+            gaps: std::collections::BTreeSet::new(),
             emulators: Vec::new(),
         },
     )
@@ -138,6 +139,8 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 passthrough_problem: String::new(),
                 libguestfs: false,
                 transferred_volumes: Default::default(),
+                distribution: "debian 13".to_owned(),
+                outdated_guests: [uuid::Uuid::max()].into(),
                 managed_networks: Default::default(),
                 other_addresses: Default::default(),
                 closed_ports_problem: String::new(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::capabilities::{DriverName, DriverPower};
+use dunlin_model::distribution::Distribution;
 use dunlin_model::host::Host;
 use dunlin_model::vm::{AccelChoice, Arch, Vm};
 use dunlin_state::State;
@@ -55,7 +56,8 @@ fn missing_emulator(host: &Host, arch: Arch, needs_uefi: bool, found: &mut Vec<F
         Some(_) => return,
     };
     let packages: Vec<_> = packages.into_iter().flatten().collect();
-    let advice = format!("run `apt install {}` there, then restart the agent", packages.join(" "));
+    let install = Distribution(host.status.capabilities.distribution.clone()).install(&packages);
+    let advice = format!("run `{install}` there, then restart the agent");
     let what = format!("cannot run the cluster's {arch} VMs: {why}");
     say(found, Grade::Warning, "driver", &format!("host {}", host.metadata.name), what, &advice);
 }
