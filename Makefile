@@ -1,6 +1,6 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help build portal portal-pictures demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package image install guest
+.PHONY: help build portal portal-pictures demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package rpm image install guest
 
 # The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
 # dependencies the features that the tests add.
@@ -49,7 +49,7 @@ test: ## the gate: every feature once, with real guests, and the checks of the H
 	@tests/install charts
 	tests/package/charts
 
-test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation writes faults ha ha-nested san storage drivers clients libvirt debian networks terraform hardware arm64 kubernetes rest other-qemu
+test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation writes faults ha ha-nested san storage drivers clients libvirt debian networks terraform hardware arm64 packages kubernetes rest other-qemu
 	tests/run long $(PART)
 
 test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS server, each on a nested machine; up to an hour
@@ -109,6 +109,11 @@ package: portal ## Debian packages in target/package; ARCH=arm64 for Arm hosts; 
 	@tests/install package
 	$(if $(BINARY),,DUNLIN_PORTAL=embed $(CROSS) cargo build --locked --profile dist)
 	$(CROSS) charts/debian/build $(or $(BINARY),target/$(if $(CROSS),arm64/aarch64-unknown-linux-gnu/)dist/dunlin) target/package$(if $(CROSS),-arm64)
+
+rpm: portal ## RPMs for Enterprise Linux 9 in target/package; ARCH and BINARY as above
+	@tests/install rpm
+	$(if $(BINARY),,DUNLIN_PORTAL=embed $(CROSS) cargo build --locked --profile dist)
+	$(CROSS) charts/rpm/build $(or $(BINARY),target/$(if $(CROSS),arm64/aarch64-unknown-linux-gnu/)dist/dunlin) target/package$(if $(CROSS),-arm64)
 
 image: portal ## a container image in target/image, without a container engine; BINARY=path as above
 	@tests/install package
