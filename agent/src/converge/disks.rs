@@ -79,8 +79,19 @@ impl Host {
         Ok(())
     }
 
+    /// Prepares a halted guest to be resumed. It waits for a SAN that this host does not have, since another cluster may have taken it.
+    pub(super) async fn prepare_retry(&self, look: &Look) -> Result<(), VolumeError> {
+        for pool in look.desired.iter().flat_map(|desired| desired.spec.pools()) {
+            if self.pools.orders.borrow().by_name.get(pool).is_some_and(|order| order.san.is_some()) {
+                self.pools.ready(pool).map_err(|why| VolumeError::Pool { pool: pool.clone(), why })?;
+            }
+        }
+        self.extend_full_disk(look).await;
+        Ok(())
+    }
+
     /// Extends the volume in block storage that a halted guest has filled. If that fails, the guest is halted again.
-    pub(super) async fn extend_full_disk(&self, look: &Look) {
+    async fn extend_full_disk(&self, look: &Look) {
         let halted = look.guest.as_ref().and_then(|guest| guest.halted.as_ref());
         let is_full = |disk: &&Disk| halted.is_some_and(|halted| halted.halt.has_filled(disk.name.as_str()));
         let full = look.desired.iter().flat_map(|desired| &desired.spec.disks).find(is_full);

@@ -187,7 +187,7 @@ impl Host {
             }
             Step::Pause | Step::Resume | Step::Retry(_) => {
                 if matches!(step, Step::Retry(_)) {
-                    Box::pin(self.extend_full_disk(look)).await;
+                    Box::pin(self.prepare_retry(look)).await?;
                 }
                 if *step != Step::Pause {
                     self.await_guard(look).await?;

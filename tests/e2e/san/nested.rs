@@ -239,6 +239,34 @@ fn a_lun_is_refused_wiped_and_adopted_while_agents_are_killed() -> anyhow::Resul
     site.ok("vm create back --mem-mib 32 --disk pool=san,size=8 --start --wait").map(drop)
 }
 
+/// The other cluster runs the VM meanwhile, so the first guest's memory is outdated.
+#[test]
+fn a_guest_stays_cut_off_when_its_lun_comes_back() -> anyhow::Result<()> {
+    let [first, second] = HOSTS;
+    let site = Site::start(&[first])?;
+    site.create_pool("", 1)?;
+    site.fleet.create_guest("web", "image=disk,format=qcow2,pool=san", "", &[])?;
+    site.resumed_at("web", 1)?;
+    let next = Site::start(&[second])?;
+    next.create_pool("--adopt", 1)?;
+    site.until_shown("doctor", "power those off")?;
+    first.sh("dmsetup table | grep 'vda.qcow2: 0 [0-9]* error'")?;
+    next.ok("pool recover san --wait")?;
+    next.ok("vm start web --wait")?;
+    next.resumed_at("web", 2)?;
+    let written = last(&next.fleet)?;
+    next.ok("vm destroy web --wait")?;
+    ensure!(
+        site.ok("pool adopt san --wait").is_err_and(|error| format!("{error:#}").contains("power those off"))
+    );
+    ensure!(site.ok("vm list")?.contains("IoError") && !site.ok("event list")?.contains("VmResumed"));
+    site.ok("vm destroy web --wait")?;
+    site.await_pool(1)?;
+    site.ok("vm start web --wait")?;
+    ensure!(site.resumed_at("web", 3)? > written);
+    Ok(())
+}
+
 #[test]
 fn a_lun_without_reservations_is_not_adopted_while_guests_run() -> anyhow::Result<()> {
     let [first, second] = HOSTS;

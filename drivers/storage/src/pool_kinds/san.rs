@@ -3,6 +3,7 @@
 //! ```text
 //!  volumes, images, upkeep, ha, relay    what the agent calls
 //!  prepare, fencing, leases, documents   what the pool keeps on the LUN beside disks
+//!  stale_guests                          guests of a LUN that another cluster has taken
 //!  group, lock, layout, names            LVM, changed by one host at a time
 //!  lun, reservations, device, program    the kernel and the array
 //! ```
@@ -26,6 +27,7 @@ mod program;
 mod relay;
 mod reservations;
 mod room;
+mod stale_guests;
 mod state;
 mod upkeep;
 mod volumes;

@@ -108,12 +108,14 @@ impl Group {
         self.mapping(name)?.as_ref().map_or(Ok(false), Mapping::is_open)
     }
 
-    /// Has a process on this host any disk open?
-    pub(super) fn has_open_disks(&self) -> io::Result<bool> {
+    /// The devices of the disks that a process on this host has open.
+    pub(super) fn open_disks(&self) -> io::Result<Vec<String>> {
         let devices = run("dmsetup", &["info", "-c", "--noheadings", "--separator= ", "-o", "name,open"])?;
         let prefix = self.mapped_as("");
-        let mut own = devices.lines().filter_map(|line| line.strip_prefix(&prefix)?.split_once(' '));
-        Ok(own.any(|(name, count)| names::owner(name).is_some() && count.trim() != "0"))
+        let is_disk = |device: &str| device.strip_prefix(&prefix).and_then(names::owner).is_some();
+        let open =
+            devices.lines().filter_map(|line| line.split_once(' ')).filter(|(_, count)| count.trim() != "0");
+        Ok(open.filter(|(device, _)| is_disk(device)).map(|(device, _)| device.to_owned()).collect())
     }
 
     /// Gives a volume its device on this host, in its present size, and the same for the image that it builds on.

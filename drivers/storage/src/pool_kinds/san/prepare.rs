@@ -13,7 +13,7 @@ use super::layout::{EXTENT_BYTES, Layout};
 use super::leases::{LEASES, LeaseVolume};
 use super::lun::Lun;
 use super::program::run;
-use super::{documents, names, reservations};
+use super::{documents, names, reservations, stale_guests};
 use crate::zeros::are_zeros;
 
 /// Smallest LUN: the pool keeps about 100 MiB for itself.
@@ -93,7 +93,7 @@ pub(super) fn prepare(editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<
     refuse_active(&lun, editor)?;
     match claim {
         Claim::Format => format(&lun, editor, order.cluster)?,
-        Claim::Adopt => adopt(&lun, editor, order.cluster)?,
+        Claim::Adopt => adopt(&lun, editor, order)?,
     }
     if editor.layout.tags.get::<PoolId>("pool").is_none() {
         documents::format(editor)?;
@@ -157,13 +157,18 @@ fn format(lun: &Lun, editor: &mut Editor<'_>, cluster: ClusterId) -> io::Result<
     ])
 }
 
-fn adopt(lun: &Lun, editor: &mut Editor<'_>, cluster: ClusterId) -> io::Result<()> {
+fn adopt(lun: &Lun, editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<()> {
     reservations::clear(lun)?;
     // A replica of the LUN has another WWID.
     let (group, found) = (editor.group, editor.layout.group.clone());
     if found != group.name {
         editor.lvm(&["vgrename", &found, &group.name])?;
     }
-    editor.set_tags(None, &[("cluster", cluster.to_string())])?;
+    let retaken =
+        stale_guests::is_taken(&editor.layout, order).then(|| (stale_guests::RETAKEN, order.uid.to_string()));
+    editor.set_tags(
+        None,
+        &Vec::from_iter(retaken.into_iter().chain([("cluster", order.cluster.to_string())])),
+    )?;
     editor.remove_all(names::is_draft)
 }

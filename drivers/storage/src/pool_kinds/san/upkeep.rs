@@ -17,7 +17,7 @@ use super::layout::Layout;
 use super::lock::locked;
 use super::lun::Lun;
 use super::state::{San, State};
-use super::{fencing, names, prepare};
+use super::{fencing, names, prepare, stale_guests};
 use crate::pool_kinds::directory::removals::Removals;
 use crate::pool_kinds::{HostView, LOOK_INTERVAL, PoolVerbs, away};
 
@@ -77,6 +77,9 @@ fn check(state: &Arc<State>, order: &PoolOrder) -> io::Result<HostPool> {
     let group = &state.group;
     let (lun, layout) = (group.lun()?, group.refresh()?);
     let not_yet = |job| start(state, job).map(|()| HostPool::new(order.uid));
+    if stale_guests::is_taken(&layout, order) {
+        stale_guests::cut_off(group, order)?;
+    }
     if layout.tags.get("pool") != Some(order.uid) {
         if !locked(&state.upkeep).is_running {
             prepare::claim(&lun, &layout, order)?;
@@ -85,14 +88,18 @@ fn check(state: &Arc<State>, order: &PoolOrder) -> io::Result<HostPool> {
     }
     let leases = fencing::leases(group, &layout)?;
     group.activate(&layout, DOCUMENTS)?;
+    let has_joined = leases.has_slot(group.identity()?.host)?;
+    if !has_joined && stale_guests::is_retaken(&layout, order) {
+        stale_guests::cut_off(group, order)?;
+    }
     if layout.has_reservations() && !state.registration.renew(group, &leases)? {
         return not_yet(None);
     }
-    if !leases.has_slot(group.identity()?.host)? {
+    if !has_joined {
         return not_yet(Some(Job::Join));
     }
     if let Err(error) =
-        group.has_open_disks().and_then(|has| if has { leases.show_activity() } else { Ok(()) })
+        group.open_disks().and_then(|open| if open.is_empty() { Ok(()) } else { leases.show_activity() })
     {
         tracing::warn!(wwid = group.wwid, %error, "could not mark a LUN as in use");
     }
