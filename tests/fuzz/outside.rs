@@ -18,8 +18,8 @@ use dunlin_model::vm::{DiskAuth, Vm, VmStatus};
 use dunlin_model::{
     Generation, Labels, Metadata, Object, Revision, Secret, Timestamp, VmId, ceph, document, object,
 };
+use dunlin_storage::mounts;
 use dunlin_storage::pool_kinds::iscsi::protocol as iscsi;
-use dunlin_storage::pool_kinds::nfs::mounts;
 use dunlin_storage::pools::pool_record::{self, PoolRecord};
 use serde::Deserialize as _;
 use serde_json::Value;

@@ -6,7 +6,8 @@ use dunlin_model::pool_files::PoolFilesRequest;
 use dunlin_proto::v1::from_agent::Message as Up;
 use dunlin_proto::{read, v1};
 use dunlin_storage::durable;
-use dunlin_storage::pools::{loose_files, paths};
+use dunlin_storage::pools::loose_files;
+use dunlin_storage::pools::paths::Follower;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::host::Host;
@@ -39,13 +40,18 @@ pub(super) fn follow_paths(
     v1::FollowPaths { id, paths }: v1::FollowPaths,
     outgoing: &mpsc::Sender<v1::FromAgent>,
 ) {
-    let follow = |path: String| {
-        let targets = paths::targets(path.as_ref())?.iter().map(|one| one.display().to_string()).collect();
-        Some(v1::FollowedPath { path, targets })
+    let follow_all = move || {
+        let follower = Follower::new()?;
+        let follow = |path: String| {
+            let targets =
+                follower.targets(path.as_ref())?.iter().map(|one| one.display().to_string()).collect();
+            Some(v1::FollowedPath { path, targets })
+        };
+        Ok(paths.into_iter().filter_map(follow).collect())
     };
     let outgoing = outgoing.downgrade();
     host.spawn(async move {
-        let followed = durable::in_time(move || Ok(paths.into_iter().filter_map(follow).collect())).await;
+        let followed = durable::in_time(follow_all).await;
         let (paths, error) =
             followed.map_or_else(|e| (Vec::new(), e.to_string()), |all| (all, String::new()));
         if let Some(outgoing) = outgoing.upgrade() {

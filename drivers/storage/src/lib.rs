@@ -2,6 +2,7 @@
 //!
 //! - [`durable`], [`environment`]: writes that survive a crash, and what a simulation replaces
 //! - [`zeros`]: which data need not be written
+//! - [`mounts`]: what is mounted on this host
 //! - [`disks`]: files that are disks, whoever made them
 //! - [`memory_file`]: the memory of snapshots and of saved VMs
 //! - [`limits`]: how much work on storage goes on at a time
@@ -28,6 +29,7 @@ pub mod fixtures;
 pub mod images;
 pub mod limits;
 pub mod memory_file;
+pub mod mounts;
 pub mod pool_kinds;
 pub mod pool_search;
 pub mod pools;

@@ -75,8 +75,9 @@ pub(super) async fn refuse_reached(node: &Node, state: &State, data: Data<'_>) -
         for (path, targets) in response.into_iter().flatten() {
             if targets.iter().any(|target| data.is_at(target)) {
                 let (user, host) = (user(&path), &host.metadata.name);
-                let why =
-                    format!("{user} has {path}, which leads there by a link or backing file on host {host}");
+                let why = format!(
+                    "{user} has {path}, which leads there by a link, mount or backing file on host {host}"
+                );
                 return Err(data.refusal(ErrorCode::InUse, &why));
             }
             found.insert(path);

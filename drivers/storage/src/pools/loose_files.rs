@@ -9,7 +9,7 @@ use dunlin_model::image::{HEADER_BYTES, disk_in};
 use dunlin_model::pool_files::{PoolFile, PoolFiles};
 use rustix::fs::{FlockOperation, fcntl_lock};
 
-use super::paths::chain;
+use super::paths::Follower;
 
 /// Most files that are listed: each is opened, and all go into one message.
 const FILES_MAX: usize = 1_000;
@@ -25,17 +25,18 @@ pub fn delete(directory: &Path, name: &str, data_dir: &Path, used_paths: &[Strin
     list(directory)?.files.iter().find(|file| file.name == name).ok_or(io::ErrorKind::NotFound)?;
     let directory = directory.canonicalize()?;
     refuse_managed(&directory, data_dir)?;
-    let file = directory.join(name);
+    let (file, follower) = (directory.join(name), Follower::new()?);
+    let needs_it = |path: &Path| follower.targets(path).is_some_and(|targets| targets.contains(&file));
     for entry in std::fs::read_dir(&directory)? {
         let entry = entry?;
-        if chain(&entry.path()).skip(1).any(|image| image == file) {
+        if entry.path().canonicalize().is_ok_and(|other| other != file) && needs_it(&entry.path()) {
             return Err(io::Error::other(format!(
                 "{name} is the backing file of {}",
                 entry.file_name().display()
             )));
         }
     }
-    if let Some(path) = used_paths.iter().find(|path| chain(path.as_ref()).any(|image| image == file)) {
+    if let Some(path) = used_paths.iter().find(|path| Path::new(path) == file || needs_it(path.as_ref())) {
         return Err(io::Error::other(format!("{name} is in use by the VM that has {path}")));
     }
     remove_unless_locked(&file)

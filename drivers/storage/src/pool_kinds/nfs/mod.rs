@@ -3,8 +3,6 @@
 //! Each path at which the agent has mounted something is noted in a file: so it finds its own mounts again after a restart, and unmounts
 //! nothing that somebody else has mounted. The mount outlives the agent, as guests do, and the kernel unmounts nothing that is in use.
 
-pub mod mounts;
-
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -105,7 +103,7 @@ fn look(path: &str) -> io::Result<(PathBuf, Option<String>)> {
         return Err(io::Error::other("it is not a directory path"));
     };
     let at = parent.canonicalize()?.join(name);
-    let source = mounts::source_at(&at)?;
+    let source = crate::mounts::source_at(&at)?;
     Ok((at, source))
 }
 

@@ -18,13 +18,31 @@ pub struct Mount {
     pub path: PathBuf,
     /// What is there: a device, a share, or a word for a file system that has neither.
     pub source: String,
+    /// The file system, as `MAJOR:MINOR`.
+    device: String,
+    /// The folder of that file system which appears at `path`.
+    root: PathBuf,
 }
 
 /// What is mounted at a path, which must have no links in it. None: nothing is.
 pub(crate) fn source_at(path: &Path) -> io::Result<Option<String>> {
     // A later mount hides what was there.
-    let mounts = read(&std::fs::read(TABLE)?);
-    Ok(mounts.into_iter().rfind(|mount| mount.path == path).map(|mount| mount.source))
+    Ok(all()?.into_iter().rfind(|mount| mount.path == path).map(|mount| mount.source))
+}
+
+pub(crate) fn all() -> io::Result<Vec<Mount>> {
+    Ok(read(&std::fs::read(TABLE)?))
+}
+
+/// The paths at which bind mounts show the same file. The given one must have no links in it.
+pub(crate) fn aliases(mounts: &[Mount], path: &Path) -> Vec<PathBuf> {
+    let below = mounts.iter().filter_map(|mount| Some((mount, path.strip_prefix(&mount.path).ok()?)));
+    let Some((own, rest)) = below.max_by_key(|(mount, _)| mount.path.as_os_str().len()) else {
+        return Vec::new();
+    };
+    let in_file_system = own.root.join(rest);
+    let same = mounts.iter().filter(|mount| mount.device == own.device);
+    same.filter_map(|mount| Some(mount.path.join(in_file_system.strip_prefix(&mount.root).ok()?))).collect()
 }
 
 /// Reads the content of such a table. Invalid lines are skipped.
@@ -36,11 +54,14 @@ pub fn read(table: &[u8]) -> Vec<Mount> {
 /// Reads a line: `ID PARENT DEVICE ROOT PATH OPTIONS [FIELD...] - TYPE SOURCE OPTIONS`.
 fn mount(line: &[u8]) -> Option<Mount> {
     let mut fields = line.split(|byte| *byte == b' ');
-    let path = fields.nth(4).map(unescaped).filter(|path| path.starts_with(b"/"))?;
+    let (device, root) = (fields.nth(2)?, fields.next()?);
+    let path = fields.next().map(unescaped).filter(|path| path.starts_with(b"/"))?;
     let source = fields.skip_while(|field| *field != b"-").nth(2)?;
     Some(Mount {
         path: OsString::from_vec(path).into(),
         source: String::from_utf8_lossy(&unescaped(source)).into_owned(),
+        device: String::from_utf8_lossy(device).into_owned(),
+        root: OsString::from_vec(unescaped(root)).into(),
     })
 }
 
@@ -69,9 +90,13 @@ mod tests {
     #[test]
     fn the_kernels_table() {
         let check = |line: &str, expected: Option<(&str, &str)>| {
-            let expected =
-                expected.map(|(path, source)| Mount { path: path.into(), source: source.to_owned() });
-            assert_eq!(read(line.as_bytes()), Vec::from_iter(expected), "{line}");
+            let found: Vec<_> =
+                read(line.as_bytes()).into_iter().map(|mount| (mount.path, mount.source)).collect();
+            assert_eq!(
+                found,
+                Vec::from_iter(expected.map(|(path, source)| (path.into(), source.to_owned()))),
+                "{line}"
+            );
         };
         check("22 28 0:21 / /proc rw,relatime - proc proc rw", Some(("/proc", "proc")));
         let nfs = "90 28 0:57 / /srv/vms rw,nosuid shared:45 master:1 - nfs4 nas:/export/vms rw,vers=4.2";
