@@ -127,7 +127,7 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
     let link = fleet.scratch().join("link");
     std::os::unix::fs::symlink(folder.join(format!("volumes/{old}/vda.qcow2")), &link)?;
     fleet.line(&format!("vm create user --mem-mib 64 --disk path={},format=qcow2", link.display()))?;
-    refuses(&fleet, &format!("pool leftovers nas --remove {old}"), "a link or backing file")?;
+    refuses(&fleet, &format!("pool leftovers nas --remove {old}"), "a link, mount or backing file")?;
     fleet.line("vm delete user --wait")?;
     fleet.line(&format!("pool leftovers nas --remove {old}"))?;
     eventually("it is removed", FOLLOW_LIMIT, || {
@@ -136,6 +136,23 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
         (is_gone && listed.trim() == "none").then_some(()).ok_or(listed)
     })?;
     fleet.line("vm start web --wait").map(drop)
+}
+
+#[test]
+fn real_qemu_a_linked_disk_comes_back_with_its_pool() -> anyhow::Result<()> {
+    let (fleet, other) = (cluster()?, cluster()?);
+    let folder = pool::share(&fleet, "nas", 1)?;
+    let run =
+        |fleet: &Fleet| fleet.line("vm start web --wait").and_then(|_| fleet.line("vm destroy web --wait"));
+    fleet.import_guest()?;
+    fleet.line("vm create web --mem-mib 64 --disk image=disk,pool=nas,linked")?;
+    run(&fleet)?;
+    other.line(&format!("pool create nas --path {} --adopt --wait", folder.display()))?;
+    other.line("pool recover nas --wait")?;
+    run(&other)?;
+    doctor_says(&fleet, "dunlin pool adopt")?;
+    fleet.line("pool adopt nas --wait")?;
+    run(&fleet).map(drop)
 }
 
 /// Each host has its own mounts, and so its own links.
@@ -154,7 +171,7 @@ fn real_qemu_a_link_on_any_host_protects_a_leftover() -> anyhow::Result<()> {
     for host in ["host-1", "host-2"] {
         let link = format!("mount -t tmpfs own {own} && ln -s {disk} {own}/link");
         crate::share::inside(&fleet, host, &["sh", "-c", &link])?;
-        refuses(&fleet, &remove, &format!("by a link or backing file on host {host}"))?;
+        refuses(&fleet, &remove, &format!("by a link, mount or backing file on host {host}"))?;
         crate::share::inside(&fleet, host, &["umount", &own.to_string()])?;
     }
     fleet.agent("host-2")?.kill()?;

@@ -175,8 +175,11 @@ impl Volumes {
         volume: &Volume,
     ) -> Result<bool, VolumeError> {
         let disk = &volume.disk;
-        if disk.pool.is_none() || disk.linked || need.receiving {
+        if disk.pool.is_none() || need.receiving {
             return Ok(false);
+        }
+        if disk.linked {
+            return self.take_back_linked(need, volume).await;
         }
         if !need.pools.is_block_storage(disk.pool.as_ref()) {
             return with_file(volume, linked::restore_name).await;
@@ -186,6 +189,21 @@ impl Volumes {
             return Ok(false);
         }
         pool.publish(&linked, volume, self.lock.clone()).await.map(|()| true)
+    }
+
+    /// Undoes that renaming, after another cluster has had the pool. A disk that is yet to be made leaves a full one of its name alone.
+    async fn take_back_linked(&self, need: Need<'_>, volume: &Volume) -> Result<bool, VolumeError> {
+        let disk = &volume.disk;
+        if !need.pooled.contains(&volume.path) && !need.pools.volume(disk).is_some_and(|order| order.made) {
+            return Ok(false);
+        }
+        let pool = self.pool(need.pools, disk.pool.as_ref());
+        let full = self.locate(need.pools, need.vm, &Disk { linked: false, ..disk.clone() })?;
+        let verbs = Arc::clone(&pool);
+        if !pool.exists(&full).await? || with_file(&full, move |path| verbs.is_open(path)).await? {
+            return Ok(false);
+        }
+        pool.publish(&full, volume, self.lock.clone()).await.map(|()| true)
     }
 }
 
