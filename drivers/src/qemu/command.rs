@@ -200,8 +200,8 @@ pub(super) fn escaped(path: &Path) -> String {
 
 fn board(words: &mut Words, launch: &Launch, host: &HostResources<'_>) {
     let spec = &launch.spec;
-    // The process keeps its name, by which Debian's packages find that they have to keep its modules.
-    words.pair("-name", format!("guest={}", launch.name));
+    // By this name of the process, Debian's packages find that they have to keep its modules through an update.
+    words.pair("-name", format!("guest={},process=qemu-system-{}", launch.name, spec.arch().family()));
     words.pair("-uuid", spec.uuid.unwrap_or(launch.vm.0).to_string());
     for (key, text) in &spec.smbios {
         words.pair("-smbios", format!("type=1,{key}={}", text.replace(',', ",,")));
