@@ -1,5 +1,5 @@
 # For charts/rpm/build, which has put the files into the folder `staged`. It uses no macros of a distribution, so it builds on Debian.
-%global _build_name_fmt %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
+%define _build_name_fmt %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm
 %global _build_id_links none
 %global _buildhost dunlin.example
 %global __os_install_post %{nil}
@@ -21,7 +21,8 @@ in one. The services are in dunlin-controller and dunlin-agent.
 
 %package controller
 Summary: Controller of a Dunlin cluster
-Requires: dunlin = %{version}-%{release}
+BuildArch: noarch
+Requires: dunlin = %{version}
 Requires(pre): shadow-utils
 Requires(post): coreutils
 Suggests: ipmitool
@@ -33,7 +34,8 @@ serves its API. A cluster has one, three or five. "dunlin init" or
 
 %package agent
 Summary: Agent of a host in a Dunlin cluster
-Requires: dunlin = %{version}-%{release}
+BuildArch: noarch
+Requires: dunlin = %{version}
 Requires(post): coreutils
 Requires(preun): grep
 # qemu-kvm brings the modules for USB devices and displays, and the firmware.
