@@ -39,6 +39,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         arch: text(uname.machine()),
         kernel: text(uname.release()),
         cpu_model: cpu.model,
+        cpu_vendor: cpu.vendor,
         cpu_features: cpu.features,
         cpus,
         mem_mib,
@@ -112,6 +113,7 @@ fn images_of(host: &Host) -> BTreeSet<String> {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Cpu {
     model: String,
+    vendor: String,
     features: BTreeSet<String>,
     cpus: u32,
 }
@@ -123,6 +125,7 @@ fn cpu_of(text: &str) -> Cpu {
         let Some((key, value)) = line.split_once(':') else { continue };
         match key.trim() {
             "processor" => cpu.cpus += 1,
+            "vendor_id" => value.trim().clone_into(&mut cpu.vendor),
             "model name" if cpu.model.is_empty() => cpu.model = value.trim().to_owned(),
             "flags" | "Features" if cpu.features.is_empty() => {
                 cpu.features = value.split_whitespace().map(str::to_owned).collect();
@@ -161,10 +164,10 @@ mod tests {
     #[test]
     fn kernel_tables() {
         let cpu = cpu_of(
-            "processor\t: 0\nmodel name\t: Fast CPU\nflags\t\t: fpu vmx\n\nprocessor\t: 1\nmodel name\t: Fast CPU\n",
+            "processor\t: 0\nvendor_id\t: GenuineIntel\nmodel name\t: Fast CPU\nflags\t\t: fpu vmx\n\nprocessor\t: 1\nmodel name\t: Fast CPU\n",
         );
         assert_eq!((cpu.cpus, cpu.model.as_str()), (2, "Fast CPU"));
-        assert!(cpu.features.contains("vmx"));
+        assert!(cpu.features.contains("vmx") && cpu.vendor == "GenuineIntel");
         let arm = cpu_of(
             "Features\t: fp\nCPU implementer\t: 0x41\nCPU variant\t: 0x3\nCPU part\t: 0xd0c\nCPU revision\t: 1\n",
         );

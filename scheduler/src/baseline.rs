@@ -2,7 +2,7 @@
 //!
 //! A VM that sees its host's own CPU can migrate only to hosts with all features of that CPU. With a simpler model it can migrate to more
 //! hosts. The models here are the levels of the x86-64 psABI. Programs are built for these levels, and
-//! CPUs of all vendors reach them, so a cluster may mix vendors.
+//! CPUs of all vendors reach them, so a VM can start on any of them. A running one stays with its vendor.
 
 use dunlin_model::Name;
 use dunlin_model::capabilities::{Accel, DriverName};

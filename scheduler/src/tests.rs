@@ -321,6 +321,27 @@ fn a_guest_keeps_the_cpu_it_has_seen() {
     assert_eq!(told("qemu64", AccelChoice::Any), source);
 }
 
+#[test]
+fn a_guest_under_kvm_stays_with_its_cpu_vendor() {
+    let refusals = |accel| {
+        let mut fleet = hosts(&[ANY, ANY, ANY]);
+        for (host, vendor) in fleet.iter_mut().zip(["GenuineIntel", "AuthenticAMD", "GenuineIntel"]) {
+            let capabilities = &mut host.status.capabilities;
+            capabilities.drivers[0].accels[0].usable = true;
+            vendor.clone_into(&mut capabilities.cpu_vendor);
+        }
+        let mut guest = vm(1, &[], VmSpec { cpu_model: "qemu64".to_owned(), accel, ..VmSpec::new(512) });
+        guest.status.phase = VmPhase::Running;
+        let mut snapshot =
+            Snapshot::new(policy(PlacementPolicy::Spread), fleet.iter(), std::iter::once((uid(1), &guest)));
+        let request = snapshot.migrate(&guest, uid(1), None);
+        place(&snapshot, &request).explain()
+    };
+    let on_kvm = refusals(AccelChoice::Any);
+    assert!(on_kvm.contains("1 host: no CPU feature vendor GenuineIntel"), "{on_kvm}");
+    assert!(!refusals(AccelChoice::Tcg).contains("vendor"));
+}
+
 /// Flags of the kernel do not count. A guest can return from a newer host, because its own features do.
 #[test]
 fn a_destination_is_held_against_the_recorded_cpu() {

@@ -274,6 +274,7 @@ const EVERYTHING: &[&str] = &[
     "dunlin-client",
     "dunlin-commands",
     "dunlin-terraform",
+    "dunlin-program",
 ];
 
 /// More crates of the project that the tests of a crate may use, to compare with the real code.

@@ -14,8 +14,8 @@ const OMITTED: &str = "(omitted)";
 /// The fields whose texts stay: names of objects, addresses, versions, and what Dunlin says itself.
 const KEPT_FIELDS: &str = "\
     address addresses agent_version arch away backup backup_error bridge class closed_ports_problem cpu_baseline cpu_features cpu_model \
-    cpu_models cpu_tune_problem create_on detail disk disks distribution driver endpoint evidence export failed failed_on failure fallbacks \
-    first_host floating from_name gaps gateway group groups host host_name hosts image ip ip6 kernel kind lease_pool mac machines message \
+    cpu_models cpu_tune_problem cpu_vendor create_on detail disk disks distribution driver endpoint evidence export failed failed_on failure \
+    fallbacks first_host floating from_name gaps gateway group groups host host_name hosts image ip ip6 kernel kind lease_pool mac machines message \
     missing_networks monitors name name_in_pool name_in_project needs_restart network networks passthrough_problem path pool portal ports \
     problem project rack range reason role roles schedule server snapshot subnet subnet6 target to_name trouble unconfined unprotected \
     uplink version vm vm_name volume waiting warning warnings zone";

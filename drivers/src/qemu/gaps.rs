@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::capabilities::Gap;
+use dunlin_model::host_gap::Gap;
 use dunlin_model::vm::Arch;
 use serde_json::json;
 

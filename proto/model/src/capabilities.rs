@@ -1,7 +1,6 @@
 //! What a host can do. Everything here was tried on the host, not assumed, and says how it was found out.
 
 mod emulator;
-mod gap;
 mod pool;
 mod problem;
 
@@ -13,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::emulator::Emulator;
-pub use self::gap::Gap;
 pub use self::pool::{FREE_MIN_PERCENT, HostPool, Lun};
 pub use self::problem::HostProblem;
 use crate::local_pool::is_local;
@@ -40,6 +38,9 @@ pub struct HostCapabilities {
     /// Model name of the first CPU.
     #[serde(default)]
     pub cpu_model: String,
+    /// Vendor of an x86 CPU, such as `GenuineIntel`. Empty: unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cpu_vendor: String,
     /// Feature flags of the first CPU.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub cpu_features: BTreeSet<String>,
@@ -157,7 +158,8 @@ impl HostCapabilities {
     #[must_use]
     pub fn level(&self) -> Level {
         let has_gaps = self.drivers.iter().any(|driver| !driver.gaps.is_empty());
-        if has_gaps || !self.distribution.is_empty() || !self.outdated_guests.is_empty() {
+        let is_described = !self.distribution.is_empty() || !self.cpu_vendor.is_empty();
+        if has_gaps || is_described || !self.outdated_guests.is_empty() {
             return Level::HOST_SOFTWARE;
         }
         if self.drivers.iter().any(|driver| !driver.unconfined.is_empty()) {
@@ -242,7 +244,7 @@ impl HostCapabilities {
         self.libguestfs &= level >= Level::BACKUP_FILES;
         self.transferred_volumes.retain(|_, _| level >= Level::RECORDED_SETTINGS);
         if level < Level::HOST_SOFTWARE {
-            (self.distribution, self.outdated_guests) = Default::default();
+            (self.cpu_vendor, self.distribution, self.outdated_guests) = Default::default();
             self.drivers.iter_mut().for_each(|driver| driver.gaps.clear());
         }
         if level < Level::CONFINEMENT {

@@ -342,7 +342,7 @@ impl Level {
     pub const CLUSTER_BACKUPS: Self = Self(6);
     /// A guest under KVM can use more than 255 vCPUs, and devices with large BARs.
     pub const LARGE_MACHINES: Self = Self(6);
-    /// Hosts report their distribution, what its QEMU lacks, and the guests that run a replaced one.
+    /// Hosts report their CPU vendor, their distribution, what its QEMU lacks, and the guests that run a replaced one.
     pub const HOST_SOFTWARE: Self = Self(6);
     /// A storage pool can be followed, adopted again and forgotten.
     pub const POOL_OWNERSHIP: Self = Self(6);

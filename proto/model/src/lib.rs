@@ -44,6 +44,7 @@ pub mod headroom;
 pub mod hex;
 pub mod holders;
 pub mod host;
+pub mod host_gap;
 pub mod hours;
 pub mod id;
 pub mod identity;

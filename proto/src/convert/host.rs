@@ -87,6 +87,7 @@ mod capabilities {
         transferred_volumes,
         distribution,
         outdated_guests,
+        cpu_vendor,
     });
 
     records!(HostPool { uid, prepared_by, total_mib, free_mib, promised_mib, problem, discarded, lock, luns, warnings, has_barrier, is_server, backups_version, leftovers, damage_met as damage_met_ms });

@@ -139,6 +139,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 passthrough_problem: String::new(),
                 libguestfs: false,
                 transferred_volumes: Default::default(),
+                cpu_vendor: "GenuineIntel".to_owned(),
                 distribution: "debian 13".to_owned(),
                 outdated_guests: [uuid::Uuid::max()].into(),
                 managed_networks: Default::default(),

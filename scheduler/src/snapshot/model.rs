@@ -56,6 +56,8 @@ impl HostEntry {
             (format!("{POOL_SPACE}{name}"), free_mib)
         });
         let features = capabilities.cpu_features.iter().map(|name| Fact::new(FactKind::CpuFeature, name));
+        let features = features
+            .chain(Some(&capabilities.cpu_vendor).filter(|name| !name.is_empty()).map(|name| vendor(name)));
         let notes = capabilities.drivers.iter().flat_map(|driver| {
             let failed = driver.accels.iter().filter(|probe| !probe.usable).map(|probe| &probe.evidence);
             let away = Some(&driver.away).filter(|away| !away.is_empty());
@@ -186,6 +188,10 @@ fn amounts(vm: Reserved) -> Amounts {
     Amounts { huge_mib: vm.huge_mib, ..Amounts::new(vm.cpus * 1_000, vm.mem_mib - vm.huge_mib) }
 }
 
+fn vendor(name: &str) -> Fact {
+    Fact::new(FactKind::CpuFeature, format!("vendor {name}"))
+}
+
 /// The mitigations that are added to a level of x86-64. Only QEMU can tell whether it has other flags, since these have aliases.
 fn mitigations(spec: &VmSpec) -> impl Iterator<Item = &str> {
     let is_enforced = CpuLevel::named(spec.cpu_model_name()).is_some();
@@ -239,6 +245,7 @@ impl VmEntry {
                 vec![Fact::new(FactKind::CpuFeature, format!("{} {name}", vm.spec.driver))]
             }
             CpuFeature::Kernel(name) => vec![Fact::new(FactKind::CpuFeature, name)],
+            CpuFeature::Vendor(name) => vec![vendor(name)],
         }));
         let board = host
             .binding_release(&vm.spec)

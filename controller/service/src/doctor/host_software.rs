@@ -1,7 +1,8 @@
 //! Checks the QEMU of each host: what it lacks that VMs need, and the guests that still run an older one.
 
 use dunlin_model::VmId;
-use dunlin_model::capabilities::{DriverName, Gap};
+use dunlin_model::capabilities::DriverName;
+use dunlin_model::host_gap::Gap;
 use dunlin_model::vm::Vm;
 use dunlin_state::State;
 

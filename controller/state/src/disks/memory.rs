@@ -58,6 +58,7 @@ impl State {
                 has.driver(vm.spec.driver).is_some_and(|driver| driver.cpu_features.contains(name))
             }
             CpuFeature::Kernel(name) => has.cpu_features.contains(name),
+            CpuFeature::Vendor(name) => has.cpu_vendor == name,
         })
     }
 }

@@ -35,12 +35,24 @@ pub enum CpuFeature<'a> {
     Driver(&'a str),
     /// As in `/proc/cpuinfo`, which also has flags that come and go with the kernel.
     Kernel(&'a str),
+    /// The vendor, which KVM shows to a guest whatever its model. Its kernel has chosen system calls and mitigations by that.
+    Vendor(&'a str),
 }
 
 impl Vm {
-    /// The features that the guest may have seen: the recorded ones, or else all of `host` if it has that host's own CPU.
+    /// What the guest may have seen of the CPU of `host`.
     #[must_use]
     pub fn seen_cpu_features<'a>(&'a self, host: &'a HostCapabilities) -> Vec<CpuFeature<'a>> {
+        let spec = &self.spec;
+        let has_kvm = host.driver(spec.driver).is_some_and(|driver| driver.can_run(Accel::Kvm));
+        let is_on_kvm = has_kvm && spec.accel.allows(Accel::Kvm) && host.is_native(spec.arch());
+        let vendor =
+            (is_on_kvm && !host.cpu_vendor.is_empty()).then_some(CpuFeature::Vendor(&host.cpu_vendor));
+        vendor.into_iter().chain(self.seen_flags(host)).collect()
+    }
+
+    /// The recorded ones, or else all of `host` if the guest has that host's own CPU.
+    fn seen_flags<'a>(&'a self, host: &'a HostCapabilities) -> Vec<CpuFeature<'a>> {
         if let Some(built) = self.status.built.as_ref().filter(|built| !built.cpu_features.is_empty()) {
             return built.cpu_features.split(' ').map(CpuFeature::Driver).collect();
         }
