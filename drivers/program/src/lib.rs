@@ -153,9 +153,12 @@ pub fn run_blocking(command: &mut Command, deadline: Deadline) -> Result<Vec<u8>
     ended.map_err(|cause| error(command, Cause::Io(cause)))?
 }
 
-/// Starts a program whose output the caller follows. Dropping the child kills it.
+/// Starts a program whose output the caller follows, in the C locale unless the command has another. Dropping the child kills it.
 pub fn spawn(command: &mut Command) -> Result<Child, ProgramError> {
-    let child = command.env("LC_ALL", "C").stderr(Stdio::piped()).kill_on_drop(true).spawn();
+    if !command.as_std().get_envs().any(|(name, _)| name == "LC_ALL") {
+        command.env("LC_ALL", "C");
+    }
+    let child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn();
     child.map_err(|e| {
         error(command, if e.kind() == io::ErrorKind::NotFound { Cause::Missing } else { Cause::Io(e) })
     })

@@ -32,12 +32,15 @@ impl ProgramError {
 
 /// Runs the program until it ends. Returns its standard output, unless that was redirected.
 pub(super) async fn run(command: &mut Command) -> Result<Vec<u8>, ProgramError> {
-    dunlin_program::run(command, DEADLINE).await.map_err(|error| match &error.cause {
-        Cause::Missing => ProgramError::Missing,
-        Cause::Failed { status, stderr, .. } if stderr.is_empty() => {
-            ProgramError::Ended(status.code(), String::new())
+    // In the plain C locale, `unzip` lists other characters than ASCII as question marks.
+    dunlin_program::run(command.env("LC_ALL", "C.UTF-8"), DEADLINE).await.map_err(|error| {
+        match &error.cause {
+            Cause::Missing => ProgramError::Missing,
+            Cause::Failed { status, stderr, .. } if stderr.is_empty() => {
+                ProgramError::Ended(status.code(), String::new())
+            }
+            Cause::Failed { status, .. } => ProgramError::Ended(status.code(), error.to_string()),
+            Cause::Io(_) | Cause::TimedOut(_) => ProgramError::Ended(None, error.to_string()),
         }
-        Cause::Failed { status, .. } => ProgramError::Ended(status.code(), error.to_string()),
-        Cause::Io(_) | Cause::TimedOut(_) => ProgramError::Ended(None, error.to_string()),
     })
 }

@@ -251,6 +251,7 @@ fn a_guest_stays_cut_off_when_its_lun_comes_back() -> anyhow::Result<()> {
     next.create_pool("--adopt", 1)?;
     site.until_shown("doctor", "power those off")?;
     first.sh("dmsetup table | grep 'vda.qcow2: 0 [0-9]* error'")?;
+    let halted_at = last(&site.fleet)?;
     next.ok("pool recover san --wait")?;
     next.ok("vm start web --wait")?;
     next.resumed_at("web", 2)?;
@@ -259,7 +260,7 @@ fn a_guest_stays_cut_off_when_its_lun_comes_back() -> anyhow::Result<()> {
     ensure!(
         site.ok("pool adopt san --wait").is_err_and(|error| format!("{error:#}").contains("power those off"))
     );
-    ensure!(site.ok("vm list")?.contains("IoError") && !site.ok("event list")?.contains("VmResumed"));
+    ensure!(last(&site.fleet)? == halted_at, "the old guest has written again");
     site.ok("vm destroy web --wait")?;
     site.await_pool(1)?;
     site.ok("vm start web --wait")?;
