@@ -34,6 +34,10 @@ fn hold(state: &State, object: &Object, holder: &Holder<'_>) -> Hold {
         (_, Snapshot, _) if has_failed(holder) => Hold::Nothing,
         (Object::Volume(_), Spec | Process | Snapshot, _) => Hold::Blocks,
         (_, Snapshot | Template, _) | (Object::Host(_), ..) => Hold::Warns,
+        // It is deleted when its upload fails, and would be incomplete for good otherwise.
+        (Object::Volume(volume), Next, _) if volume.status.uploading && state.level() >= Level::ADMISSION => {
+            Hold::Warns
+        }
         (Object::Volume(_), Next, _) => since(Level::NAMESPACES),
         (Object::Network(_), Next, _) => since(Level::MORE_NETWORKING),
         (_, Next, _) | (_, _, Site::LeasePool) => since(Level::ADMISSION),

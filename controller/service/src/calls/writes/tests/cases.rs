@@ -180,6 +180,18 @@ fn two_vms_that_wait_for_one_volume_are_warned() {
 }
 
 #[test]
+fn a_failed_upload_ends_although_a_pending_change_names_its_volume() {
+    let mut red = Red::with_vm(&json!({}));
+    red.change_next(|next| next.disks.push(disk(&json!({"volume": "new"})))).unwrap();
+    let upload = json!({"sha256": "0".repeat(64), "size_bytes": 512, "format": "raw", "source": ""});
+    let spec = json!({"pool": "p1", "size_mib": 8, "format": "raw", "upload": upload});
+    let made = red.request(Ask::Create(object(Kind::Volume, "new", &spec).unwrap())).unwrap();
+    let volume = dunlin_model::VolumeId(made.object.unwrap().uid());
+    red.0.apply(&dunlin_state::Command::UploadEnded { volume, failure: "it is damaged".to_owned() }).unwrap();
+    assert!(red.0.state.volume(volume).is_none());
+}
+
+#[test]
 fn pending_changes_survive_a_move_and_a_revert() {
     let mut red = Red::with_vm(&json!({}));
     red.change_next(|next| (next.disks[0], next.rng) = (next.disks[0].sized(Some(16)), true)).unwrap();

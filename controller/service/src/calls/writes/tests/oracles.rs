@@ -259,6 +259,10 @@ impl<'a> Judged<'a> {
                 Field::After => true,
                 // Its pending changes, which have taken over, had dropped it.
                 _ if holder.place == SpecPlace::Spec && !is_kept_next(holder) => true,
+                // A full disk that has its data does not hold an image in a pool. Another oracle checks that its VM still starts.
+                Field::DiskSource(_) if matches!(target, Object::Image(one) if one.spec.pool.is_some()) => {
+                    !matches!(holder.place, SpecPlace::Next | SpecPlace::Template)
+                }
                 Field::DiskPool(_) => self.step.meant == Meant::Storage,
                 _ => target.kind() == Kind::Backup,
             };
