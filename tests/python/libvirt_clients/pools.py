@@ -98,7 +98,7 @@ def test_files_that_disks_depend_on_are_not_deleted(virsh):
     for path in ["link/top", "elsewhere"]:
         disk = f"<disk type='file'><source file='{Path.cwd()}/{path}'/><target dev='vda'/></disk>"
         virsh(f"define {domain('linked', disk)}")
-        assert f"the VM that has {Path.cwd()}/{path}" in virsh.refusal("vol-delete top outer")
+        assert f"VM linked has {Path.cwd()}/{path}" in virsh.refusal("vol-delete top outer")
         virsh("undefine linked")
     with background(f"qemu-nbd --socket {Path.cwd()}/nbd --pid-file nbd.pid --persistent outer/top"):
         eventually(Path("nbd.pid").exists)

@@ -52,9 +52,7 @@ type Holders<'a> = BTreeMap<&'a str, Vec<&'a Object>>;
 /// Refuses the deletion if a path leads to the data, or if that is not known. Otherwise it returns the paths.
 pub(super) async fn refuse_reached(node: &Node, state: &State, data: Data<'_>) -> Result<Vec<String>, Fault> {
     let holders = holders(state);
-    let user = |path: &str| {
-        holders.get(path).map_or_else(String::new, |all| format!("{} {}", all[0].kind(), all[0].name()))
-    };
+    let user = |path: &str| holders.get(path).map_or_else(String::new, |all| describe(all[0]));
     if let Some(path) = holders.keys().find(|path| data.is_at(path)) {
         return Err(data.refusal(ErrorCode::InUse, &format!("{} has it by its path {path}", user(path))));
     }
@@ -107,6 +105,11 @@ fn holders(state: &State) -> Holders<'_> {
         }
     }
     holders
+}
+
+fn describe(object: &Object) -> String {
+    let noun = if object.kind() == Kind::Vm { "VM".to_owned() } else { object.kind().noun() };
+    format!("{noun} {}", object.name())
 }
 
 async fn follow(node: &Node, host: &Host, paths: &[String]) -> Option<Vec<(String, Vec<String>)>> {
