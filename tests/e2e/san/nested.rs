@@ -239,18 +239,18 @@ fn a_lun_is_refused_wiped_and_adopted_while_agents_are_killed() -> anyhow::Resul
     site.ok("vm create back --mem-mib 32 --disk pool=san,size=8 --start --wait").map(drop)
 }
 
-/// The other cluster runs the VM meanwhile, so the first guest's memory is outdated.
+/// The other cluster runs the VM meanwhile, so the first guest's memory is outdated. Its disk is linked, and needs its image back too.
 #[test]
 fn a_guest_stays_cut_off_when_its_lun_comes_back() -> anyhow::Result<()> {
     let [first, second] = HOSTS;
     let site = Site::start(&[first])?;
     site.create_pool("", 1)?;
-    site.fleet.create_guest("web", "image=disk,format=qcow2,pool=san", "", &[])?;
+    site.fleet.create_guest("web", "image=disk,format=qcow2,pool=san,linked", "", &[])?;
     site.resumed_at("web", 1)?;
     let next = Site::start(&[second])?;
     next.create_pool("--adopt", 1)?;
     site.until_shown("doctor", "power those off")?;
-    first.sh("dmsetup table | grep 'vda.qcow2: 0 [0-9]* error'")?;
+    first.sh("dmsetup table | grep 'vda.*: 0 [0-9]* error'")?;
     let halted_at = last(&site.fleet)?;
     next.ok("pool recover san --wait")?;
     next.ok("vm start web --wait")?;
@@ -266,6 +266,35 @@ fn a_guest_stays_cut_off_when_its_lun_comes_back() -> anyhow::Result<()> {
     site.ok("vm start web --wait")?;
     ensure!(site.resumed_at("web", 3)? > written);
     Ok(())
+}
+
+/// The first host's agent is stopped, so only the reservation keeps its guest out. The second host has one path.
+#[test]
+fn a_lun_stays_reserved_while_it_is_adopted_and_forgotten() -> anyhow::Result<()> {
+    let [first, second] = HOSTS;
+    let site = Site::start(&[first])?;
+    site.create_pool("", 1)?;
+    site.fleet.create_guest("web", "image=disk,format=qcow2,pool=san", "", &[])?;
+    site.resumed_at("web", 1)?;
+    first.sh("kill -STOP $(cat /tmp/*.pid)")?;
+    second.sh(&format!(
+        r#"echo 1 >/sys/block/sdb/device/delete; until ! multipath -l {WWID} | grep -q sdb; do sleep 1; done
+        cat >/tmp/sg_persist <<END
+#!/bin/sh
+$(command -v sg_persist) "\$@" || exit
+$(command -v sg_persist) -nr /dev/sda | grep -o 'NO reservation\|all registrants' >>/tmp/reservations || true
+END
+        chmod +x /tmp/sg_persist"#
+    ))?;
+    let next = Site::start(&[second])?;
+    next.create_pool("--adopt", 1)?;
+    next.ok("pool forget san")?;
+    second.until("! ls /dev/mapper/dunlin*")?;
+    assert_eq!(second.sh("sort -u /tmp/reservations")?, "all registrants");
+    let rewrite = "dd if=/dev/sda of=/dev/sda bs=4096 skip=400000 seek=400000 count=1 oflag=direct";
+    first.sh(&format!("! {rewrite} && ! {rewrite} && dmesg | grep -q 'reservation conflict'"))?;
+    second.sh("sg_persist -no -I -S 1 /dev/sda && sg_persist -no -C -K 1 /dev/sda")?;
+    first.until(rewrite)
 }
 
 #[test]

@@ -77,7 +77,8 @@ async fn a_real_lun_conforms() {
     keeps_documents(&pool);
     Box::pin(a_fenced_host_stays_out(&cluster, &order, &pool)).await;
 
-    // With one path, reservations cannot be proven.
+    // With one path, reservations cannot be proven, unless an earlier pool has done that.
+    sh("vgchange --deltag dunlin.reservations=true --addtag dunlin.reservations=false");
     sh("echo 1 >/sys/block/sdb/device/delete; while dmsetup table | grep -q ' 8:16 '; do sleep 1; done");
     let order = PoolOrder { uid: PoolId(Uuid::from_u128(6)), san: lun(false), ..order };
     let seen = until_ready(&cluster, &order).await;

@@ -105,7 +105,9 @@ pub(super) fn bar(group: &Group, own: HostEpoch, failed: HostEpoch) -> io::Resul
     }
 }
 
-/// The keys that a host has registered up to this epoch.
+/// The keys that a host has registered up to this epoch. A path that failed right after the host prepared the pool still has that key.
 fn keys_until(lun: &Lun, last: HostEpoch) -> io::Result<BTreeSet<Key>> {
-    Ok(keys(lun)?.into_iter().filter(|key| key.is_of(last.host) && *key <= Key::of(last)).collect())
+    let is_old =
+        |key: &Key| key.is_of(last.host) && *key <= Key::of(last) || *key == Key::preparing(last.host);
+    Ok(keys(lun)?.into_iter().filter(is_old).collect())
 }

@@ -13,6 +13,7 @@ use super::layout::{EXTENT_BYTES, Layout};
 use super::leases::{LEASES, LeaseVolume};
 use super::lun::Lun;
 use super::program::run;
+use super::reservations::Key;
 use super::{documents, names, reservations, stale_guests};
 use crate::zeros::are_zeros;
 
@@ -76,7 +77,8 @@ fn content(lun: &Lun) -> io::Result<Option<String>> {
             return Ok(Some("data".to_owned()));
         }
     }
-    let is_registered = reservations::keys(lun).is_ok_and(|keys| !keys.is_empty());
+    // A preparation that was interrupted may have left its keys, on any host.
+    let is_registered = reservations::keys(lun).is_ok_and(|keys| keys.iter().any(|key| !key.is_preparing()));
     Ok(is_registered.then(|| "reservation keys of other machines".to_owned()))
 }
 
@@ -90,32 +92,46 @@ pub(super) fn prepare(editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<
         return Ok(());
     }
     let claim = claim(&lun, &editor.layout, order)?;
-    refuse_active(&lun, editor)?;
+    let (host, earlier) = (group.identity()?.host, &editor.layout);
+    // A replica has the group of another LUN.
+    let was_reserved = earlier.group == group.name && earlier.has_reservations();
+    if !was_reserved {
+        refuse_active(editor)?;
+    }
+    if claim == Claim::Format {
+        unmap(&lun)?;
+    }
+    let has_reservations = take_reservation(&lun, Key::preparing(host), was_reserved)?;
     match claim {
         Claim::Format => format(&lun, editor, order.cluster)?,
-        Claim::Adopt => adopt(&lun, editor, order)?,
+        Claim::Adopt => adopt(editor, order)?,
     }
     if editor.layout.tags.get::<PoolId>("pool").is_none() {
         documents::format(editor)?;
     }
     LeaseVolume::format(editor, order.uid)?;
     // Hosts of an earlier pool could register until its leases were gone.
-    reservations::clear(&lun)?;
-    let probed = reservations::probe(&lun)
-        .inspect_err(|error| tracing::warn!(wwid = group.wwid, %error, "a LUN has no working reservations"));
-    reservations::clear(&lun)?;
-    let (host, pool) = (group.identity()?.host.to_string(), order.uid.to_string());
-    editor.set_tags(None, &[("reservations", probed.is_ok().to_string()), ("host", host), ("pool", pool)])
+    if has_reservations {
+        reservations::seize(&lun, Key::preparing(host))?;
+    }
+    let (host, pool) = (host.to_string(), order.uid.to_string());
+    editor.set_tags(None, &[("reservations", has_reservations.to_string()), ("host", host), ("pool", pool)])
 }
 
-/// Refuses a LUN on which hosts of an earlier pool still run guests, unless reservations are going to shut those hosts out.
-fn refuse_active(lun: &Lun, Editor { group, layout, .. }: &Editor<'_>) -> io::Result<()> {
-    // A replica has the group of another LUN.
+/// Shuts out all other hosts, if the LUN can. One that was reserved never loses its reservation, which alone stops guests without an agent.
+fn take_reservation(lun: &Lun, key: Key, was_reserved: bool) -> io::Result<bool> {
+    if was_reserved {
+        return reservations::seize(lun, key).map(|()| true);
+    }
+    let Err(error) = reservations::probe(lun, key) else { return Ok(true) };
+    tracing::warn!(device = lun.device(), %error, "a LUN has no working reservations");
+    reservations::clear(lun, key).map(|()| false)
+}
+
+/// Refuses a LUN on which hosts of an earlier pool still run guests.
+fn refuse_active(Editor { group, layout, .. }: &Editor<'_>) -> io::Result<()> {
     let is_shared = layout.group == group.name && layout.volumes.contains_key(LEASES);
     let Some(earlier) = layout.tags.get::<PoolId>("pool").filter(|_| is_shared) else { return Ok(()) };
-    if layout.has_reservations() && lun.paths()?.active.len() > 1 {
-        return Ok(());
-    }
     group.activate(layout, LEASES)?;
     let leases = LeaseVolume::open(group, earlier)?;
     // An interrupted adoption has already emptied the leases, and their hosts were gone then.
@@ -134,11 +150,14 @@ fn refuse_active(lun: &Lun, Editor { group, layout, .. }: &Editor<'_>) -> io::Re
     Ok(())
 }
 
-fn format(lun: &Lun, editor: &mut Editor<'_>, cluster: ClusterId) -> io::Result<()> {
+fn unmap(lun: &Lun) -> io::Result<()> {
     for mapping in lun.mappings()? {
         mapping.remove().map_err(|_| io::Error::other(format!("this host uses it as {}", mapping.name)))?;
     }
-    reservations::clear(lun)?;
+    Ok(())
+}
+
+fn format(lun: &Lun, editor: &mut Editor<'_>, cluster: ClusterId) -> io::Result<()> {
     let (group, path) = (editor.group, lun.device());
     // It refuses a device that is mounted.
     run("wipefs", &["--all", &path])?;
@@ -157,8 +176,7 @@ fn format(lun: &Lun, editor: &mut Editor<'_>, cluster: ClusterId) -> io::Result<
     ])
 }
 
-fn adopt(lun: &Lun, editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<()> {
-    reservations::clear(lun)?;
+fn adopt(editor: &mut Editor<'_>, order: &PoolOrder) -> io::Result<()> {
     // A replica of the LUN has another WWID.
     let (group, found) = (editor.group, editor.layout.group.clone());
     if found != group.name {

@@ -9,6 +9,7 @@ use super::lock::{CHANGED, RETRY_INTERVAL, locked};
 use super::lun::Mapping;
 use super::state::San;
 use super::upkeep::OUTDATED;
+use super::{documents, names};
 use crate::pools::Pools;
 
 /// Runs for as long as the agent does.
@@ -50,7 +51,7 @@ pub async fn relay(pools: &Pools) {
     }
 }
 
-/// Removes this host's devices and keys. A LUN that the pool was refused is left alone.
+/// Removes this host's devices, and its keys if the LUN is empty. A LUN that the pool was refused is left alone.
 fn leave(group: &Group) -> io::Result<()> {
     let (lun, _idle) = (group.lun()?, group.lock.acquire_locally()?);
     let mut own = lun.mappings()?;
@@ -58,7 +59,11 @@ fn leave(group: &Group) -> io::Result<()> {
     if own.is_empty() || group.identity().is_ok() {
         return Ok(());
     }
-    if group.scan()?.has_reservations() {
+    let layout = group.scan()?;
+    // The reservation keeps guests of earlier pools from what is left.
+    let is_empty = layout.volumes.keys().all(|name| names::is_draft(name) || names::owner(name).is_none())
+        && documents::owners(group).unwrap_or_default().is_empty();
+    if layout.has_reservations() && is_empty {
         unregister(&lun.paths()?.active);
     }
     own.iter().try_for_each(Mapping::remove)

@@ -1,5 +1,6 @@
 //! SCSI-3 persistent reservations, by `sg_persist`. A key is registered for one path; only paths with a key can write.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 
@@ -24,13 +25,22 @@ pub(super) struct Key(u64);
 impl Key {
     /// Registering it removes the key of a path.
     pub(super) const NONE: Self = Self(0);
-    /// The keys with which a pool is prepared.
-    const PROBES: [Self; 2] = [Self(1), Self(2)];
+    /// The key that is preempted in a probe. Its upper half, "Dunl", marks the keys with which a pool is prepared.
+    const PROBE: Self = Self(0x4475_6e6c << 32);
 
     pub(super) fn of(HostEpoch { host, epoch }: HostEpoch) -> Self {
         let hash = Sha256::digest(host.0.as_bytes());
         let host = u32::from_be_bytes(std::array::from_fn(|at| hash[at])).max(1);
         Self((u64::from(host) << 32) | (epoch & u64::from(u32::MAX)))
+    }
+
+    /// The key with which a host prepares a pool, until it has joined that pool: its hash in the lower half.
+    pub(super) fn preparing(host: HostId) -> Self {
+        Self(Self::PROBE.0 | Self::of(HostEpoch { host, epoch: 0 }).0 >> 32)
+    }
+
+    pub(super) const fn is_preparing(self) -> bool {
+        self.0 >> 32 == Self::PROBE.0 >> 32
     }
 
     pub(super) fn is_of(self, host: HostId) -> bool {
@@ -88,31 +98,43 @@ pub(super) fn preempt(path: &str, own: Key, victim: Key) -> io::Result<()> {
     send(path, &["--preempt-abort", TYPE, &format!("--param-rk={own}"), &format!("--param-sark={victim}")])
 }
 
+/// Leaves this host the only one that can write. A reservation that exists is held throughout.
+pub(super) fn seize(lun: &Lun, own: Key) -> io::Result<()> {
+    let paths = lun.paths()?.active;
+    let path = paths.first().ok_or_else(|| io::Error::other("all paths have failed"))?;
+    paths.iter().try_for_each(|path| register(path, own))?;
+    // This fails if the reservation is of another type. Preempting its holder then replaces it.
+    let _ = reserve(path, own);
+    for victim in keys(lun)?.into_iter().filter(|key| *key != own).collect::<BTreeSet<_>>() {
+        preempt(path, own, victim)?;
+    }
+    reserve(path, own)
+}
+
 /// Removes the keys of all hosts, and the reservation.
-pub(super) fn clear(lun: &Lun) -> io::Result<()> {
+pub(super) fn clear(lun: &Lun, own: Key) -> io::Result<()> {
     // A LUN that does not support reservations has none.
     if keys(lun).unwrap_or_default().is_empty() {
         return Ok(());
     }
     let path = lun.paths()?.active.pop().ok_or_else(|| io::Error::other("all paths have failed"))?;
-    let [key, _] = Key::PROBES;
-    register(&path, key)?;
-    send(&path, &["--clear", &format!("--param-rk={key}")])
+    register(&path, own)?;
+    send(&path, &["--clear", &format!("--param-rk={own}")])
 }
 
-/// Has one path of an unused LUN fence another. Leaves keys to [`clear`].
-pub(super) fn probe(lun: &Lun) -> io::Result<()> {
-    let (paths, [own, victim]) = (lun.paths()?.active, Key::PROBES);
+/// Seizes a LUN, and has one path fence another.
+pub(super) fn probe(lun: &Lun, own: Key) -> io::Result<()> {
+    let (paths, victim) = (lun.paths()?.active, Key::PROBE);
     let [own_path, .., victim_path] = paths.as_slice() else {
         return Err(io::Error::other("the probe needs two paths"));
     };
-    for (path, key) in [(victim_path, victim), (own_path, own)] {
-        register(path, key)?;
-        reserve(path, key)?;
-    }
+    seize(lun, own)?;
+    register(victim_path, victim)?;
+    reserve(victim_path, victim)?;
     preempt(own_path, own, victim)?;
-    if keys(lun)? != [own] || reserve(victim_path, victim).is_ok() {
+    if keys(lun)?.contains(&victim) || reserve(victim_path, victim).is_ok() {
         return Err(io::Error::other("a preempted path has kept its key"));
     }
-    reserve(own_path, own)
+    reserve(own_path, own)?;
+    register(victim_path, own)
 }
