@@ -270,6 +270,35 @@ mod long {
         has_records(&ceph, &fleet, "copy", written)
     }
 
+    /// The other cluster's recovery renames the disk.
+    #[test]
+    fn real_qemu_a_linked_disk_comes_back_with_its_pool() -> anyhow::Result<()> {
+        let (ceph, fleet) = start()?;
+        let other = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        let address = |fleet: &Fleet| {
+            anyhow::Ok(
+                fleet.endpoints()?.concat().replace("https://", "").split(':').take(1).collect::<String>(),
+            )
+        };
+        other.on_host("host-1", &format!("ip route add {} via {}", address(&fleet)?, address(&other)?))?;
+        let uid = fleet.create_ticking("web", "image=disk,pool=ceph,linked", &[])?.metadata.uid;
+        later(&fleet, 3)?;
+        fleet.line("vm destroy web --wait")?;
+        ceph.await_document(&uid.to_string(), "vm.json", "web")?;
+        other.import_guest()?;
+        other.line(&format!("pool create ceph {} --adopt --wait", ceph.options()))?;
+        other.line("pool recover ceph --wait")?;
+        other.line("vm start web --wait")?;
+        other.ticks_in_boot("web", 2)?;
+        let written = last(&other)?;
+        other.line("vm destroy web --wait")?;
+        shows(&fleet, &["pool", "list", "-o", "wide"], "pool adopt")?;
+        fleet.line("pool adopt ceph --wait")?;
+        fleet.line("vm start web --wait")?;
+        fleet.ticks_in_boot("web", 3)?;
+        has_records(&ceph, &fleet, "web", written)
+    }
+
     /// Through a directory and back, after which the directory can be deleted.
     #[test]
     fn real_qemu_a_template_moves_between_pools() -> anyhow::Result<()> {
