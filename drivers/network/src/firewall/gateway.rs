@@ -116,7 +116,7 @@ fn add_underlay(ruleset: &mut Ruleset, topology: &Topology) {
         }
         // Tracked, each connection of a guest would take two more entries.
         sent.push(format!("{is_ours} notrack accept"));
-        received.push(format!("{is_ours} goto vxlan"));
+        received.push(format!("{is_ours} goto from_peers"));
         sent.extend(["udp", "tcp"].map(|transport| {
             format!(
                 "oifname \"{}*\" {transport} sport {GATEWAY_PORT} {transport} sport set 53",
@@ -127,7 +127,7 @@ fn add_underlay(ruleset: &mut Ruleset, topology: &Topology) {
         ruleset.addresses(INET, "peers", &topology.peers);
         let from_peer = VERSIONS
             .map(|ip| format!("{ip} saddr @{ip}_peers udp sport >= {VXLAN_SOURCE_PORT_MIN} notrack accept"));
-        ruleset.chain(INET, "vxlan", from_peer.into_iter().chain(["drop".to_owned()]).collect());
+        ruleset.chain(INET, "from_peers", from_peer.into_iter().chain(["drop".to_owned()]).collect());
     }
     // A port hands packets to the host while it is not in its bridge.
     let ports = topology.attachments.keys().cloned().chain(topology.probes().flat_map(names::probe));
