@@ -64,6 +64,11 @@ impl RunDir {
         Self { path: guests(dir).join(vm.to_string()) }
     }
 
+    /// A folder for a probe, which is taken for no guest's. The files beside it are where those of guests are.
+    pub(super) fn of_probe(dir: &Path, vm: VmId) -> Self {
+        Self { path: dir.join("probes").join(vm.to_string()) }
+    }
+
     /// The folders of all guests.
     pub(super) fn all(dir: &Path) -> Result<Vec<Self>, RecordError> {
         let guests = guests(dir);

@@ -203,6 +203,10 @@ pub(super) struct Tpm {
 /// Starts the TPM of a VM.
 pub(super) fn start_tpm(dir: &RunDir, launch: &Launch, confinement: &Confinement) -> io::Result<Tpm> {
     firmware_changes::reset_tpm(dir, launch)?;
+    spawn_tpm(dir, confinement)
+}
+
+pub(super) fn spawn_tpm(dir: &RunDir, confinement: &Confinement) -> io::Result<Tpm> {
     let state = own_tpm_folder(dir, confinement.uid())?;
     let (ours, its) = UnixStream::pair()?;
     let mut swtpm =

@@ -91,6 +91,7 @@ mod start;
 mod statistics;
 mod tap;
 mod tls;
+mod tpm_probe;
 mod tuning;
 mod verb;
 mod view;

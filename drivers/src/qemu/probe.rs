@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::VmId;
-use dunlin_model::capabilities::{Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower};
+use dunlin_model::capabilities::{Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower, NO_TPM};
 use dunlin_model::vm::{Arch, CpuLevel};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
@@ -93,8 +93,16 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             found.cpu_tune_problem.clone_from(&support.cpu_tune_problem);
             found.unconfined = support.gaps.join("; ");
             // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
-            for (program, power) in [("qemu-img", DriverPower::Snapshot), ("swtpm", DriverPower::Tpm)] {
-                if !runs(program).await {
+            let tpm = super::tpm_probe::try_tpm(&site.config.dir, support).await;
+            if let Some(error) = tpm.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+                found.fallbacks.push(format!(
+                    "{NO_TPM}, since swtpm does not work; AppArmor or SELinux may deny it ({error})"
+                ));
+            }
+            for (works, power) in
+                [(runs("qemu-img").await, DriverPower::Snapshot), (tpm.is_ok(), DriverPower::Tpm)]
+            {
+                if !works {
                     found.powers.remove(&power);
                     found
                         .emulators
@@ -186,7 +194,7 @@ async fn offers(site: &Site) -> Result<Offers, String> {
     query(&site.config.binary, on_kvm, |qmp| async move {
         let mut offers = machine_offers(&qmp, arch, on_kvm).await?;
         offers.powers.extend(functions(&qmp).await?);
-        offers.gaps = gaps::find(&qmp, arch).await;
+        offers.gaps = gaps::find(&qmp, arch, &offers.hardware.boards).await;
         Ok(offers)
     })
     .await
@@ -317,7 +325,7 @@ async fn machine_offers(qmp: &Qmp, arch: Arch, on_kvm: bool) -> Result<Offers, Q
 }
 
 /// A question about one type loads only that module. A list of types would load all modules.
-async fn has_devices(qmp: &Qmp, devices: &[&str]) -> bool {
+pub(super) async fn has_devices(qmp: &Qmp, devices: &[&str]) -> bool {
     for device in devices {
         if qmp.run("device-list-properties", json!({ "typename": device })).await.is_err() {
             return false;

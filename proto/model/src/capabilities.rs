@@ -341,6 +341,9 @@ impl std::fmt::Display for DriverName {
     }
 }
 
+/// How the line in `fallbacks` begins that says why an installed swtpm does not work.
+pub const NO_TPM: &str = "no TPM";
+
 /// The message for an operation that a driver does not support. It is the same wherever it is refused.
 #[must_use]
 pub fn unsupported(driver: DriverName, verb: &str) -> String {
@@ -385,7 +388,7 @@ pub struct DriverCapabilities {
     /// The other architectures that it runs. The fields above are about the host's own.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emulators: Vec<Emulator>,
-    /// Parts that its hypervisor or firmware lacks on this host: `copy-before-write`, `writable-vmdk` or `secure-boot-2023`.
+    /// Parts that its hypervisor or firmware lacks on this host, such as `copy-before-write` or `secure-boot-2023`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub gaps: BTreeSet<String>,
 }
