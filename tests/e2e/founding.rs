@@ -95,6 +95,12 @@ fn three_machines_become_a_cluster_that_outlives_the_first() -> anyhow::Result<(
     let all = Machines::new()?;
     all.check("set_up 1 init --check -- --qemu-program /no/qemu", 17, &["apt install qemu-system-x86"])?;
     all.check("host 1 init --check; test ! -e 1", 0, &["10.0.0.1:7100 is free"])?;
+    let firewalld = r#"mkdir bin; echo '[ $1 = --state ]' | sed '1i #!/bin/sh' >bin/firewall-cmd; chmod +x bin/*; PATH=$PWD/bin:$PATH"#;
+    all.check(
+        &format!("{firewalld}; host 1 init --check"),
+        0,
+        &["firewall-cmd --permanent --add-port=7100/tcp"],
+    )?;
     all.check("host 1 init", 0, &["as controller 1 and host m1", "dunlin token create --for both"])?;
 
     // This host, like the context on machine 1, knows only the first controller.

@@ -122,6 +122,15 @@ impl Checks {
     pub(super) fn port(&mut self, address: SocketAddr) {
         let port = address.port();
         match TcpListener::bind(address) {
+            Ok(_) if is_closed_by_firewalld(port) => {
+                let advice =
+                    format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload");
+                self.warning(
+                    "firewall",
+                    format!("the default zone of firewalld does not open port {port}"),
+                    advice,
+                );
+            }
             Ok(_) => self.fine("ports", format!("{address} is free")),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
                 let advice = format!("stop the process shown by `ss -ltnp sport = {port}`, or pass --port");
@@ -313,6 +322,11 @@ impl Checks {
             None => Failure::Sick(message.to_owned()),
         })
     }
+}
+
+fn is_closed_by_firewalld(port: u16) -> bool {
+    let succeeds = |option: &str| run("firewall-cmd", &[option]).is_ok();
+    succeeds("--state") && !succeeds(&format!("--query-port={port}/tcp"))
 }
 
 /// Whether the address belongs to this machine.

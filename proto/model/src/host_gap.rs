@@ -11,11 +11,27 @@ pub enum Gap {
     WritableVmdk,
     /// Microsoft's certificate authorities of 2023 among the keys for secure boot.
     SecureBoot2023,
+    /// The watchdog device.
+    Watchdog,
+    /// The graphics card.
+    Display,
+    /// The device that passes USB devices of the host through.
+    UsbHost,
+    /// The version of the board that all hosts use. Without it a guest gets the newest, which older releases of QEMU do not know.
+    FixedBoard,
 }
 
 impl Gap {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::CopyBeforeWrite, Self::WritableVmdk, Self::SecureBoot2023];
+    pub const ALL: [Self; 7] = [
+        Self::CopyBeforeWrite,
+        Self::WritableVmdk,
+        Self::SecureBoot2023,
+        Self::Watchdog,
+        Self::Display,
+        Self::UsbHost,
+        Self::FixedBoard,
+    ];
 
     /// Its name in reports.
     #[must_use]
@@ -24,6 +40,10 @@ impl Gap {
             Self::CopyBeforeWrite => "copy-before-write",
             Self::WritableVmdk => "writable-vmdk",
             Self::SecureBoot2023 => "secure-boot-2023",
+            Self::Watchdog => "watchdog",
+            Self::Display => "display",
+            Self::UsbHost => "usb-host",
+            Self::FixedBoard => "fixed-board",
         }
     }
 
@@ -35,6 +55,10 @@ impl Gap {
             Self::CopyBeforeWrite => writes(DiskFormat::Raw),
             Self::WritableVmdk => writes(DiskFormat::Vmdk),
             Self::SecureBoot2023 => spec.has_secure_boot(),
+            Self::Watchdog => spec.watchdog,
+            Self::Display => spec.vnc.is_some(),
+            Self::UsbHost => !spec.devices.is_empty(),
+            Self::FixedBoard => spec.machine.is_pc(),
         }
     }
 }
