@@ -7,6 +7,7 @@
 mod clock;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
+mod delegated_cgroup;
 pub mod disk_file;
 pub mod error;
 pub mod files;

@@ -28,7 +28,7 @@ mkdir -p "$HOST/etc/dunlin" "$HOST/usr/local/bin"
 others=$(grep -v '# dunlin$' "$HOST/etc/hosts" || true)
 printf '%s\n' "$others" "$CONTROLLERS" >"$HOST/etc/hosts"
 update /usr/local/bin/dunlin 755 </usr/bin/dunlin
-for unit in dunlin-agent dunlin-guests dunlin-lease; do
+for unit in dunlin-agent dunlin-guests dunlin-lease dunlin-machines; do
     update "/etc/systemd/system/$unit.service" <"/usr/share/dunlin/$unit.service"
 done
 {

@@ -63,7 +63,8 @@ pub(super) fn text(launch: &Launch, place: &Place, version: Version) -> Result<S
 }
 
 fn limits(set: &mut impl FnMut(&str, String), launch: &Launch, token: &str, version: Version) {
-    set("lxc.cgroup.dir", super::groups::of(token));
+    let (key, value) = version.setting(token);
+    set(key, value);
     let (mem_bytes, quota_us) = (launch.spec.mem_mib << 20, u64::from(launch.spec.cpus) * PERIOD_US);
     match version {
         Version::V1 => {
@@ -72,7 +73,7 @@ fn limits(set: &mut impl FnMut(&str, String), launch: &Launch, token: &str, vers
             set("lxc.cgroup.devices.deny", "a".to_owned());
             DEVICES.iter().for_each(|device| set("lxc.cgroup.devices.allow", format!("{device} rwm")));
         }
-        Version::V2 => {
+        Version::V2 | Version::Delegated => {
             set("lxc.cgroup2.memory.max", mem_bytes.to_string());
             set("lxc.cgroup2.cpu.max", format!("{quota_us} {PERIOD_US}"));
             set("lxc.cgroup2.devices.deny", "a".to_owned());

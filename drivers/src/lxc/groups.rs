@@ -8,11 +8,12 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
+use crate::delegated_cgroup;
 use crate::error::DriverErrorKind;
 use crate::process_tree::Fault;
 
 const ROOT: &str = "/sys/fs/cgroup";
-/// The group that contains those of all guests.
+/// The group that contains those of all guests, where systemd delegates none.
 const PARENT: &str = "dunlin";
 /// How long killed processes may take to end.
 const EMPTY_DEADLINE: Duration = Duration::from_secs(20);
@@ -24,11 +25,26 @@ const EMPTY_EVERY: Duration = Duration::from_millis(10);
 pub(super) enum Version {
     V1,
     V2,
+    /// Version 2, in the tree that systemd delegates.
+    Delegated,
 }
 
 impl Version {
     pub(super) fn of_host() -> Self {
-        if Path::new(ROOT).join("cgroup.controllers").exists() { Self::V2 } else { Self::V1 }
+        match delegated_cgroup::tree() {
+            Some(_) => Self::Delegated,
+            None if Path::new(ROOT).join("cgroup.controllers").exists() => Self::V2,
+            None => Self::V1,
+        }
+    }
+
+    /// The setting that tells LXC where to make the groups of a guest.
+    pub(super) fn setting(self, token: &str) -> (&'static str, String) {
+        match self {
+            Self::V1 | Self::V2 => ("lxc.cgroup.dir", of(token)),
+            // From the root, LXC would enable controllers in groups that belong to systemd.
+            Self::Delegated => ("lxc.cgroup.relative", "1".to_owned()),
+        }
     }
 }
 
@@ -37,12 +53,30 @@ pub(super) fn of(token: &str) -> String {
     format!("{PARENT}/{token}")
 }
 
+fn delegated(token: &str) -> Option<PathBuf> {
+    Some(delegated_cgroup::tree()?.join(format!("container-{token}")))
+}
+
+/// Makes the delegated group of a guest, and returns a command line that runs `command` in it.
+pub(super) fn enter(token: &str, command: &[String]) -> Result<Vec<String>, Fault> {
+    let Some((tree, group)) = delegated_cgroup::tree().zip(delegated(token)) else {
+        return Ok(command.to_vec());
+    };
+    let made =
+        ["cpu", "memory"].into_iter().try_for_each(|controller| delegated_cgroup::enable(tree, controller));
+    made.and_then(|()| fs::create_dir_all(&group)).map_err(|e| Fault::file("make", &group, &e))?;
+    let shell = ["/bin/sh", "-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#, &group.to_string_lossy()]
+        .map(str::to_owned);
+    Ok([&shell, command].concat())
+}
+
 /// The folders of the guest in all hierarchies.
 fn folders(token: &str) -> Vec<PathBuf> {
     let own = of(token);
     let roots = fs::read_dir(ROOT).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut all: Vec<_> = roots.map(|root| root.join(&own)).collect();
     all.push(Path::new(ROOT).join(own));
+    all.extend(delegated(token));
     all.retain(|folder| folder.is_dir());
     all
 }
@@ -99,8 +133,8 @@ pub(super) fn usage(token: &str) -> Option<(u64, u64)> {
             number(Path::new(ROOT).join("cpuacct").join(&own).join("cpuacct.usage"))? / 1_000_000,
             number(Path::new(ROOT).join("memory").join(&own).join("memory.usage_in_bytes"))?,
         ),
-        Version::V2 => {
-            let folder = Path::new(ROOT).join(&own);
+        Version::V2 | Version::Delegated => {
+            let folder = folders(token).into_iter().next()?;
             let stat = fs::read_to_string(folder.join("cpu.stat")).ok()?;
             let used = stat.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
             (used.trim().parse::<u64>().ok()? / 1000, number(folder.join("memory.current"))?)

@@ -134,6 +134,7 @@ impl Backend for Lxc {
 
     fn fork(&self, place: &Place, words: &[String], lock: &File) -> Result<Process, Fault> {
         let at = |name: &str| place.dir.file(name);
+        let words = groups::enter(&place.token, words)?;
         let (program, arguments) =
             words.split_first().ok_or_else(|| Fault::refused("the guest's record names no program"))?;
         // The log of an earlier process of this incarnation must not be taken for that of the new one.

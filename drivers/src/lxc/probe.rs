@@ -60,7 +60,7 @@ async fn try_out(lxc: &Lxc) -> Result<&'static str, Fault> {
     cleared?;
     Ok(match super::groups::Version::of_host() {
         super::groups::Version::V1 => "version 1",
-        super::groups::Version::V2 => "version 2",
+        super::groups::Version::V2 | super::groups::Version::Delegated => "version 2",
     })
 }
 
@@ -68,17 +68,19 @@ async fn run_trial(dir: &Path, group: &str) -> Result<(), Fault> {
     let config = dir.join("trial/config");
     // With a memory limit, as all guests have. Where control groups are hidden, as in `ip netns exec`, a container
     // without limits would still run.
-    let bound = match super::groups::Version::of_host() {
+    let version = super::groups::Version::of_host();
+    let (key, value) = version.setting(group);
+    let bound = match version {
         super::groups::Version::V1 => "lxc.cgroup.memory.limit_in_bytes",
-        super::groups::Version::V2 => "lxc.cgroup2.memory.max",
+        super::groups::Version::V2 | super::groups::Version::Delegated => "lxc.cgroup2.memory.max",
     };
     let text = format!(
         "lxc.rootfs.path = dir:/\nlxc.rootfs.options = ro\nlxc.net.0.type = empty\n\
-         lxc.cgroup.dir = {}\n{bound} = {TRIAL_BYTES}\n",
-        super::groups::of(group),
+         {key} = {value}\n{bound} = {TRIAL_BYTES}\n"
     );
     std::fs::write(&config, text).map_err(|e| Fault::file("write", &config, &e))?;
     let dir = dir.to_string_lossy();
     // As for guests: other programs of LXC have no AppArmor profile.
-    run_words(&words(&["lxc-start", "-n", "trial", "-P", &dir, "-F", "--", "/bin/true"])).await.map(drop)
+    let start = words(&["lxc-start", "-n", "trial", "-P", &dir, "-F", "--", "/bin/true"]);
+    run_words(&super::groups::enter(group, &start)?).await.map(drop)
 }

@@ -1,7 +1,7 @@
 //! Gives the processes of each VM a cgroup of version 2, with its CPU shares and limit.
 //!
-//! The cgroups are in a tree of their own. A controller cannot be enabled below the agent's cgroup, since systemd before 254 could not
-//! start the next agent in it. Where there is no such tree, they are below the agent's without a controller.
+//! The cgroups are in the tree that systemd delegates, or without that unit in one of their own. Where there is neither, they are below
+//! the agent's without a controller.
 
 use std::fs;
 use std::io;
@@ -11,6 +11,8 @@ use dunlin_model::load::Stalls;
 use dunlin_model::vm::CpuTune;
 use dunlin_model::vm::cpu_tune::PERIOD_US;
 
+use crate::delegated_cgroup;
+
 /// Where version 2 is mounted: alone, or beside version 1.
 const MOUNTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 /// Its type in statfs(2).
@@ -19,13 +21,16 @@ const CGROUP2_SUPER_MAGIC: i128 = 0x6367_7270;
 const PREFIX: &str = "guest-";
 /// How often a cgroup is made. [`remove_empty`] may remove it before the first process is in it.
 const ATTEMPTS_MAX: usize = 3;
-/// The tree of the guests.
+/// The tree of the guests where none is delegated, and of those that release 0.5 has started.
 const TREE: &str = "/sys/fs/cgroup/dunlin-guests";
 /// The cgroup with the limit, below that of a guest. QEMU's other threads are not in it, so a limit slows down no migration or backup.
 const VCPUS: &str = "vcpus";
 
-/// Makes [`TREE`], with the CPU controller.
+/// Prepares the tree, with the CPU controller.
 pub(super) fn make_tree() -> io::Result<()> {
+    if let Some(tree) = delegated_cgroup::tree() {
+        return delegated_cgroup::enable(tree, "cpu");
+    }
     let root = Path::new(MOUNTS[0]);
     let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
     if !controllers.split_whitespace().any(|name| name == "cpu") {
@@ -47,6 +52,9 @@ fn set(cgroup: &Path, file: &str, value: &str) -> io::Result<()> {
 
 /// The cgroup in which those of guests are made. `None`: the host has no version 2.
 pub(in crate::qemu) fn parent() -> io::Result<Option<PathBuf>> {
+    if let Some(tree) = delegated_cgroup::tree() {
+        return Ok(Some(tree.into()));
+    }
     if rustix::fs::access(TREE, rustix::fs::Access::WRITE_OK).is_ok() {
         return Ok(Some(TREE.into()));
     }
@@ -76,7 +84,10 @@ pub(in crate::qemu) fn enter(parent: &Path, name: &str, pids: &[u32]) -> io::Res
 pub(in crate::qemu) fn of(parent: &Path, pid: u32) -> Option<PathBuf> {
     let all = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     let name = all.lines().find(|line| line.starts_with("0::"))?.rsplit('/').next()?;
-    Some(parent.join(name)).filter(|cgroup| name.starts_with(PREFIX) && cgroup.exists())
+    [parent, Path::new(TREE)]
+        .map(|tree| tree.join(name))
+        .into_iter()
+        .find(|cgroup| name.starts_with(PREFIX) && cgroup.exists())
 }
 
 pub(in crate::qemu) fn stalls(parent: &Path, pid: u32) -> Option<Stalls> {
@@ -112,7 +123,7 @@ pub(in crate::qemu) fn tune(
 /// Removes the cgroups of guests that have ended, also while no agent ran.
 pub(in crate::qemu) fn remove_empty() {
     let Ok(Some(parent)) = parent() else { return };
-    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let entries = [parent.as_path(), Path::new(TREE)].into_iter().flat_map(fs::read_dir).flatten().flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX)) {
         if fs::read_to_string(entry.path().join("cgroup.events"))
             .is_ok_and(|events| events.contains("populated 0"))
@@ -121,5 +132,8 @@ pub(in crate::qemu) fn remove_empty() {
         }
         // The kernel refuses this while the cgroup has a process.
         let _ = fs::remove_dir(entry.path());
+    }
+    if delegated_cgroup::tree().is_some() {
+        let _ = fs::remove_dir(TREE);
     }
 }
