@@ -7,7 +7,7 @@
 use dunlin_model::Name;
 use dunlin_model::capabilities::{Accel, DriverName};
 use dunlin_model::host::Host;
-use dunlin_model::vm::cpu_features::MITIGATIONS;
+use dunlin_model::vm::cpu_features::{INSTRUCTIONS, MITIGATIONS, MODEL_BYTES_MAX};
 use serde::Serialize;
 
 /// The models, the best first, with what a guest gets. Those of Intel are for hosts before release 0.4, which report no levels.
@@ -24,7 +24,7 @@ pub const MODELS: [(&str, &str); 7] = [
 /// The best CPU model that every host supports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Baseline {
-    /// The model, with the mitigations that all hosts have. None: no host supports KVM, or the hosts have no model in common.
+    /// The model, with the mitigations and further instructions that all hosts have. None: no host supports KVM, or the hosts have no model in common.
     pub model: Option<String>,
     /// What a guest gets with it.
     pub level: &'static str,
@@ -48,9 +48,12 @@ pub fn baseline<'a>(hosts: impl Iterator<Item = &'a Host>) -> Baseline {
         if without.is_empty() && !real.is_empty() {
             let common = MITIGATIONS
                 .into_iter()
+                .chain(INSTRUCTIONS)
                 .filter(|flag| real.iter().all(|(_, driver)| driver.cpu_features.contains(*flag)));
-            let parts: Vec<&str> = [model].into_iter().chain(common).collect();
-            return Baseline { model: Some(parts.join(",+")), level, better };
+            let add = |model: String, flag| {
+                Some(format!("{model},+{flag}")).filter(|more| more.len() <= MODEL_BYTES_MAX).unwrap_or(model)
+            };
+            return Baseline { model: Some(common.fold(model.to_owned(), add)), level, better };
         }
         better = Some((model, without)).filter(|(_, without)| !without.is_empty());
     }

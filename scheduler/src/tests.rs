@@ -455,6 +455,8 @@ fn a_baseline_is_what_every_host_can_do() {
     let (rome, genoa) =
         (["x86-64-v3", "ibpb", "amd-ssbd"], ["x86-64-v3", "x86-64-v4", "ibpb", "amd-ssbd", "pcid"]);
     check(&[&rome, &genoa], Some("x86-64-v3,+ibpb,+amd-ssbd"), Some(("x86-64-v4", &["h2"])));
+    let alike = ["x86-64-v3", "pdpe1gb", "pclmulqdq", "ibpb"];
+    check(&[&alike, &alike[..3]], Some("x86-64-v3,+pclmulqdq,+pdpe1gb"), Some(("x86-64-v4", &["h2", "h3"])));
     let longest = format!("x86-64-v2-aes,+{}", dunlin_model::vm::cpu_features::MITIGATIONS.join(",+"));
     VmSpec { cpu_model: longest, ..VmSpec::new(64) }.validate().unwrap();
 }

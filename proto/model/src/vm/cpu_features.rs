@@ -3,6 +3,29 @@
 use super::{Arch, Vm};
 use crate::capabilities::{Accel, HostCapabilities};
 
+/// Longest CPU model with its flags, bytes.
+pub const MODEL_BYTES_MAX: usize = 255;
+
+/// Instructions that no level of x86-64 includes, the most useful first. Programs look for them, as for AES-GCM, hashes and random numbers.
+pub const INSTRUCTIONS: [&str; 16] = [
+    "pclmulqdq",
+    "pdpe1gb",
+    "rdtscp",
+    "rdrand",
+    "adx",
+    "sha-ni",
+    "smep",
+    "smap",
+    "erms",
+    "vaes",
+    "vpclmulqdq",
+    "fsgsbase",
+    "rdseed",
+    "gfni",
+    "fsrm",
+    "invpcid",
+];
+
 /// Features with which a guest defends itself against speculative execution attacks, or learns that it need not. Source: QEMU's
 /// docs/system/cpu-models-x86.rst.inc. All of them fit into one CPU model.
 pub const MITIGATIONS: [&str; 20] = [

@@ -483,7 +483,7 @@ impl VmSpec {
 /// Refuses a text that cannot be a CPU model with flags.
 pub(crate) fn validate_cpu_model(field: &str, model: &str) -> Result<(), Invalid> {
     let ok = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '+' | ',' | '=');
-    if model.len() <= 255 && model.chars().all(ok) {
+    if model.len() <= super::cpu_features::MODEL_BYTES_MAX && model.chars().all(ok) {
         return Ok(());
     }
     let problem = format!("{model:?} is not a CPU model");
