@@ -186,6 +186,11 @@ impl Claims {
         }
     }
 
+    /// Is the claim only referred to (OpenID Connect Core, 5.6.2)? Entra ID does that with the groups of a user who has over 200.
+    pub(super) fn is_distributed(&self, claim: &str) -> bool {
+        self.0.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+    }
+
     /// A NumericDate: seconds since 1970, which may have a fraction (RFC 7519, 2).
     fn time_ms(&self, claim: &'static str) -> Result<Option<u64>, TokenError> {
         let Some(value) = self.0.get(claim) else { return Ok(None) };

@@ -187,6 +187,14 @@ impl Provider {
             let message = format!("the identity provider's token has no claim {claim:?} with the user name");
             Fault::new(ErrorCode::Unauthenticated, message)
         })?;
+        if claims.is_distributed(&self.config.groups_claim) {
+            let remedy = "in Entra ID, limit the claim to the groups that are assigned to the application";
+            tracing::warn!(
+                user = called,
+                remedy,
+                "the identity provider has left out the groups of a user who has too many"
+            );
+        }
         let short = |text: &&String| !text.is_empty() && text.len() as u64 <= WORDS_MAX;
         let groups: BTreeSet<String> =
             claims.texts(&self.config.groups_claim).iter().filter(short).cloned().collect();
