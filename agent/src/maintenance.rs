@@ -10,13 +10,13 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dunlin_model::TaskId;
 use dunlin_model::observed::ActReport;
 use dunlin_model::task::TaskPhase;
+use dunlin_program::{Cause, Deadline, ProgramError};
 use dunlin_storage::durable;
 use rustix::fs::{Access, FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -197,11 +197,13 @@ async fn is_shutting_down() -> bool {
     const LOGIND: &str = "org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager";
     let prints = async |line: &str, expected: &str| {
         let mut words = line.split(' ');
-        let mut command = Command::new(words.next().unwrap_or_default());
-        let output = command.args(words).stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = tokio::time::timeout(SYSTEMD_TIMEOUT, output).await;
-        output
-            .is_ok_and(|output| output.is_ok_and(|output| output.stdout.trim_ascii() == expected.as_bytes()))
+        let mut command = dunlin_program::command(words.next().unwrap_or_default());
+        match dunlin_program::run(command.args(words), Deadline::After(SYSTEMD_TIMEOUT)).await {
+            Ok(stdout) | Err(ProgramError { cause: Cause::Failed { stdout, .. }, .. }) => {
+                stdout.trim_ascii() == expected.as_bytes()
+            }
+            Err(_) => false,
+        }
     };
     Path::new("/run/systemd/shutdown/scheduled").exists()
         || prints(&format!("busctl get-property {LOGIND} PreparingForShutdown"), "b true").await

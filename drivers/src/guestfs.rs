@@ -25,6 +25,10 @@ use self::shell::Shell;
 pub use self::shell::{is_installed, kill_leftover};
 use crate::qemu::confinement::uid::ReservedUid;
 
+/// QEMU prints its help in milliseconds.
+const HELP_DEADLINE: dunlin_program::Deadline =
+    dunlin_program::Deadline::After(std::time::Duration::from_secs(60));
+
 /// Most text in a page of a listing, bytes. With long names and link targets it would not fit into a message otherwise.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -80,8 +84,10 @@ impl Appliance {
         std::fs::create_dir(self.folder.join("empty"))?;
         let uid = self.uid.insert(ReservedUid::for_vm(VmId(uuid::Uuid::new_v4()))?).get();
         let qemu = self.shell.run("get-hv", &[]).await?;
-        let help = tokio::process::Command::new(OsStr::from_bytes(&qemu)).arg("-help").output().await?;
-        let help = String::from_utf8_lossy(&help.stdout);
+        let mut help = dunlin_program::command(OsStr::from_bytes(&qemu));
+        let help =
+            dunlin_program::run(help.arg("-help"), HELP_DEADLINE).await.map_err(std::io::Error::other)?;
+        let help = String::from_utf8_lossy(&help);
         // Newer releases of QEMU have replaced these options, one after the other.
         for (old, new, value) in
             [("-runas", "user", &*format!("{uid}:{uid}")), ("-chroot", "chroot", "empty")]

@@ -6,6 +6,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use dunlin_program::unless_stalled;
+use dunlin_program::{Cause, ProgramError};
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
@@ -74,10 +75,13 @@ impl DiskFile {
     /// Whether a guest would read the same from a file.
     pub async fn has_content_of(&self, file: &Self) -> io::Result<bool> {
         let (mut command, _source) = self.reading(COPY, &["compare", "-q"]).map_err(io::Error::other)?;
-        let output = command.arg(file.options("other")?.image).kill_on_drop(true).output().await?;
-        match output.status.code() {
-            Some(code @ (0 | 1)) => Ok(code == 0),
-            _ => Err(io::Error::other(words_of(&output.stderr))),
+        command.arg(file.options("other")?.image).stdin(Stdio::null());
+        match dunlin_program::run(&mut command, dunlin_program::Deadline::Stalled(COPY_DEADLINE)).await {
+            Ok(_) => Ok(true),
+            Err(ProgramError { cause: Cause::Failed { status, .. }, .. }) if status.code() == Some(1) => {
+                Ok(false)
+            }
+            Err(error) => Err(io::Error::other(error)),
         }
     }
 
@@ -124,9 +128,9 @@ pub(super) async fn convert_from(
     input: Stdio,
     tell: &OnPercent,
 ) -> DriverResult<()> {
-    command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
+    command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped());
     let failed = |e: io::Error| fail(verb, Transient, format!("qemu-img: {e}"));
-    let child = command.spawn().map_err(failed)?;
+    let child = dunlin_program::spawn(&mut command).map_err(|e| fail(verb, Transient, e.to_string()))?;
     let pid = child.id();
     pid.into_iter().for_each(|pid| lower_priority(Some(pid)));
     let late = |_| fail(verb, Deadline, format!("no progress for {} h", COPY_DEADLINE.as_secs() / 3600));

@@ -58,9 +58,10 @@ impl Uml {
 }
 
 async fn version(kernel: &Path) -> Option<String> {
-    let told = Command::new(kernel).arg("--version").stdin(Stdio::null()).kill_on_drop(true).output();
-    let told = timeout(PROBE_DEADLINE, told).await.ok()?.ok()?;
-    Some(String::from_utf8_lossy(&told.stdout).trim().to_owned())
+    let deadline = dunlin_program::Deadline::After(PROBE_DEADLINE);
+    let stdout =
+        dunlin_program::run(dunlin_program::command(kernel).arg("--version"), deadline).await.ok()?;
+    Some(String::from_utf8_lossy(&stdout).trim().to_owned())
 }
 
 async fn try_out(uml: &Uml) -> Trial {
