@@ -28,7 +28,7 @@ mod tests;
 pub use dunlin_raft::{SnapshotPolicy, Timers, yield_to_core};
 pub use dunlin_service::backup;
 pub use dunlin_service::calls::upgrade::TooOld;
-pub use dunlin_service::config::{CONTROLLERS_MAX, Config, LibvirtConfig, Peer};
+pub use dunlin_service::config::{CONTROLLERS_MAX, Config, LibvirtConfig, Peer, SELFTEST_GUESTS};
 pub use dunlin_service::login::ProviderConfig;
 pub use dunlin_service::trust::{Bundle, KeysError, bundle};
 pub use foreign_data_dir::ForeignDataDir;

@@ -14,6 +14,9 @@ use dunlin_raft::{Member, SnapshotPolicy, Timers};
 /// Most controllers of a cluster: each write waits for a majority of them.
 pub const CONTROLLERS_MAX: usize = 5;
 
+/// Where the package `dunlin-selftest` has its guests.
+pub const SELFTEST_GUESTS: &str = "/usr/lib/dunlin-selftest";
+
 /// Name of a cluster that is founded without one.
 pub const CLUSTER_NAME: &str = "dunlin";
 
@@ -73,6 +76,8 @@ pub struct Config {
     pub public_certificate: Option<PublicFiles>,
     /// Where libvirt's clients reach it.
     pub libvirt: LibvirtConfig,
+    /// The folder with the guests of the self-test, one for each architecture.
+    pub selftest_guests: PathBuf,
     /// Intervals of heartbeats and elections.
     pub timers: Timers,
     /// When the log is compacted to a snapshot.
@@ -101,6 +106,7 @@ impl Config {
             provider: None,
             public_certificate: None,
             libvirt: LibvirtConfig::default(),
+            selftest_guests: SELFTEST_GUESTS.into(),
             timers: Timers::default(),
             snapshots: SnapshotPolicy::default(),
             level: Level::NEWEST,

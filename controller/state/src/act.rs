@@ -72,6 +72,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::ImportImage(_)
         | Act::MoveImages { .. }
         | Act::AdoptVolume(_)
+        | Act::Selftest(_)
         | Act::CopyVolume(_) => {
             let problem = format!("{} cannot be started as a task", spec.act.as_str());
             let allowed = "create the backup, or create or delete the snapshot";

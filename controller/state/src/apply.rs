@@ -128,6 +128,9 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::ForgetVm { vm } => forget_vm(draft, *vm),
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
         Command::WorkflowFailed { task, code, message } => workflow::fail(draft, *task, *code, message),
+        Command::SelftestSteps { task, planned, kept, steps } => {
+            workflow::add_steps(draft, *task, (*planned, *kept), steps)
+        }
         Command::Progress { task, phase, progress_percent, message, drain } => {
             note_progress(draft, *task, (*phase, *progress_percent), message, *drain)
         }

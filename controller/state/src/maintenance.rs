@@ -43,8 +43,13 @@ impl State {
     /// The hosts that a request means. Refuses an invalid one, unknown names, and an empty result.
     pub fn hosts_to_maintain(&self, request: &Maintenance) -> Result<Vec<&Host>, Invalid> {
         request.validate()?;
-        let selector = LabelSelector::parse(&request.selector)?;
-        if let Some(unknown) = request.hosts.iter().find(|name| self.host_named(name).is_none()) {
+        self.selected_hosts(&request.hosts, &request.selector)
+    }
+
+    /// The hosts with one of these names, if there are any, that match a selector. Refuses unknown names, and an empty result.
+    pub fn selected_hosts(&self, names: &BTreeSet<Name>, selector: &str) -> Result<Vec<&Host>, Invalid> {
+        let selector = LabelSelector::parse(selector)?;
+        if let Some(unknown) = names.iter().find(|name| self.host_named(name).is_none()) {
             return Err(Invalid::new("hosts", format!("there is no host {unknown}"), "names of hosts"));
         }
         let is_meant = |host: &&Host| {
@@ -53,8 +58,7 @@ impl State {
             labels.extend(
                 places.filter_map(|(key, place)| Some((key.to_owned(), place.as_ref()?.to_string()))),
             );
-            selector.matches(&labels)
-                && (request.hosts.is_empty() || request.hosts.contains(&host.metadata.name))
+            selector.matches(&labels) && (names.is_empty() || names.contains(&host.metadata.name))
         };
         let hosts: Vec<&Host> = self.hosts().filter(is_meant).collect();
         if hosts.is_empty() {

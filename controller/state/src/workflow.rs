@@ -1,6 +1,7 @@
 //! Starts workflows. The leader carries them out, and each of their steps is a write that is checked by itself.
 
-use dunlin_model::task::{Task, TaskPhase, TaskSpec};
+use dunlin_model::selftest::{SelftestReport, SelftestStep};
+use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
 use dunlin_model::workflow::Actor;
 use dunlin_model::{ErrorCode, Invalid, Name, TaskId};
 
@@ -22,6 +23,13 @@ pub(crate) fn start(
     }
     let state = &*draft.state;
     state.object(spec.kind, spec.uid).ok_or_else(|| Rejected::no_uid(spec.kind, spec.uid))?;
+    let is_selftest = |spec: &TaskSpec| matches!(spec.act, Act::Selftest(_));
+    if let Some(other) =
+        state.active_tasks().find(|task| is_selftest(spec) && is_selftest(&task.spec) && !is_over(task))
+    {
+        let message = format!("a self-test is already running (task {})", other.metadata.name);
+        return Err(Rejected::new(ErrorCode::WrongState, message));
+    }
     let scope = state.scope_of_task(spec);
     let others = state
         .active_tasks()
@@ -43,4 +51,25 @@ pub(crate) fn fail(draft: &mut Draft, uid: TaskId, code: ErrorCode, message: &st
     task.status.code = Some(code);
     draft.put(task);
     act::progress(draft, uid, TaskPhase::Failed, 0, message, None)
+}
+
+/// Does a self-test only clean up? That takes until a host which has failed is back.
+fn is_over(task: &Task) -> bool {
+    task.status.cancel || task.status.selftest.as_ref().is_some_and(|report| report.is_complete())
+}
+
+pub(crate) fn add_steps(
+    draft: &mut Draft,
+    uid: TaskId,
+    (planned, kept): (u32, u32),
+    new: &[SelftestStep],
+) -> Result<(), Rejected> {
+    let mut task = draft.take::<Task>(uid)?;
+    let before = task.status.selftest.iter().flat_map(|report| &report.steps).take(kept as usize);
+    let report = SelftestReport { planned, steps: before.chain(new).cloned().collect() };
+    let percent = u32::try_from(report.steps.len() * 99 / planned.max(1) as usize).unwrap_or(0);
+    let summary = report.summary();
+    task.status.selftest = Some(report.into());
+    draft.put(task);
+    act::progress(draft, uid, TaskPhase::Running, percent, &summary, None)
 }

@@ -366,6 +366,8 @@ impl Level {
     pub const IMAGE_MOVES: Self = Self(6);
     /// An RBD image that Dunlin has not made can become a volume.
     pub const ADOPTED_VOLUMES: Self = Self(6);
+    /// The self-test.
+    pub const SELFTEST: Self = Self(6);
     /// Hosts measure the space that a disk takes.
     pub const DISK_USAGE: Self = Self(6);
 

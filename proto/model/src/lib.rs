@@ -88,6 +88,7 @@ pub mod s3;
 pub mod san;
 pub mod schema;
 pub mod selector;
+pub mod selftest;
 mod shared;
 pub mod snapshot;
 pub mod stalls;

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use crate::bmc::PowerAction;
 use crate::maintenance::{Maintenance, MaintenanceProgress};
 use crate::recovery::Recovery;
+use crate::selftest::{Selftest, SelftestReport};
 use crate::workflow::{Actor, ImageImport, NewClone, NewImage, NewTemplate, VolumeAdoption, VolumeCopy};
 use crate::{BackupId, ErrorCode, Kind, Level, Name, Resource, Shared, TaskId, Timestamp, bandwidth};
 
@@ -176,6 +177,8 @@ pub enum Act {
     Maintain(Shared<Maintenance>),
     /// Run the maintenance program of a drained host. Started by a maintenance.
     MaintenanceProgram,
+    /// Prove hosts, storage pools and networks with small guests, and delete those afterwards. The object is the cluster.
+    Selftest(Shared<Selftest>),
 }
 
 impl Act {
@@ -217,6 +220,7 @@ impl Act {
             Self::CopyVolume(_) => "copy",
             Self::MoveImages { .. } => "move-images",
             Self::AdoptVolume(_) => "adopt-volume",
+            Self::Selftest(_) => "selftest",
         }
     }
 
@@ -236,6 +240,7 @@ impl Act {
             Self::RemoveLeftovers { .. } => Level::LEFTOVERS,
             Self::MoveImages { .. } => Level::IMAGE_MOVES,
             Self::AdoptVolume(_) => Level::ADOPTED_VOLUMES,
+            Self::Selftest(_) => Level::SELFTEST,
             Self::AdoptPool | Self::ForgetPool { .. } => Level::POOL_OWNERSHIP,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
@@ -259,7 +264,7 @@ impl Act {
             | Self::ConfirmOff
             | Self::ForceConfirmOff
             | Self::MaintenanceProgram => Kind::Host,
-            Self::Maintain(_) => Kind::Cluster,
+            Self::Maintain(_) | Self::Selftest(_) => Kind::Cluster,
             Self::AdoptPool
             | Self::AdoptVolume(_)
             | Self::ForgetPool { .. }
@@ -292,6 +297,7 @@ impl Act {
                 | Self::CopyVolume(_)
                 | Self::MoveImages { .. }
                 | Self::AdoptVolume(_)
+                | Self::Selftest(_)
         )
     }
 
@@ -380,6 +386,9 @@ pub struct TaskStatus {
     /// For a workflow that has failed: the code of its error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<ErrorCode>,
+    /// What a self-test has found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selftest: Option<Shared<SelftestReport>>,
     /// When it started to run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Timestamp>,

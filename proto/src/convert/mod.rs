@@ -31,6 +31,7 @@ mod pool;
 mod recovery;
 mod rights;
 mod scalar;
+mod selftest;
 mod session;
 mod snapshot;
 mod statistics;

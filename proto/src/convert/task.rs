@@ -40,6 +40,7 @@ oneofs!(Act in act {
     AdoptVolume "adopt_volume" (new),
     Maintain "maintain" (request),
     MaintenanceProgram "maintenance_program",
+    Selftest "selftest" (request),
 });
 
 records!([default] TaskStatus {
@@ -57,6 +58,7 @@ records!([default] TaskStatus {
     cold,
     actor,
     code,
+    selftest,
 });
 
 records!(DiskMove { from, handed_over, linked });

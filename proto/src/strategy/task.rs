@@ -1,6 +1,7 @@
 //! Tasks and their acts.
 
 use dunlin_model::recovery::{FoundObject, Recovery};
+use dunlin_model::selftest::{SelftestCheck, SelftestOutcome, SelftestReport, SelftestStep};
 use dunlin_model::task::{Act, DiskMove, DrainProgress, Task, TaskPhase, TaskSpec, TaskStatus};
 use dunlin_model::{BackupId, Kind, TaskId};
 use proptest::collection::{btree_set, vec};
@@ -24,7 +25,8 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
             Act::ForgetPool { key_saved: true },
             Act::RemoveLeftovers { uids: [uuid::Uuid::max()].into() },
             Act::MaintenanceProgram,
-            Act::Maintain(Default::default())
+            Act::Maintain(Default::default()),
+            Act::Selftest(Default::default())
         ]),
         name().prop_map(|snapshot| Act::Revert { snapshot }),
         name().prop_map(|disk| Act::DiscardDisk { disk }),
@@ -57,6 +59,20 @@ fn recovery() -> impl Strategy<Value = Recovery> {
     );
     (of(uuid()), vec(found, 0..3), any::<u64>(), any::<u64>())
         .prop_map(|(up_to, found, back, refused)| Recovery { up_to, found, back, refused })
+}
+
+fn selftest() -> SelftestReport {
+    let step = SelftestStep {
+        check: SelftestCheck::Pool,
+        host: None,
+        driver: Some(dunlin_model::capabilities::DriverName::Lxc),
+        subject: Some(dunlin_model::local_pool::local_pool()),
+        outcome: SelftestOutcome::Failed,
+        took_ms: 7,
+        message: "read-only".to_owned(),
+        remedy: "mount it".to_owned(),
+    };
+    SelftestReport { planned: 2, steps: vec![step] }
 }
 
 pub(crate) fn task() -> BoxedStrategy<Task> {
@@ -93,6 +109,7 @@ pub(crate) fn task() -> BoxedStrategy<Task> {
                 cold: !cancel,
                 actor: None,
                 maintenance: None,
+                selftest: cancel.then(|| selftest().into()),
                 code: cancel.then_some(dunlin_model::ErrorCode::NoCapacity),
                 message,
                 drain,

@@ -149,7 +149,8 @@ impl<'a> Session<'a> {
         let mut replaced = self.opened.handle.replaced.subscribe();
         let lost = self.node.leads_no_longer(self.opened.term);
         let replaced = replaced.wait_for(|replaced| *replaced).map(drop);
-        tokio::pin!(lost, replaced);
+        let cut_off = self.node.sessions.until_cut_off(self.opened.host);
+        tokio::pin!(lost, replaced, cut_off);
         let mut networks = self.node.networks.subscribe();
         // A resumed session has not stored those of its Hello yet.
         self.host.store_capabilities();
@@ -159,6 +160,7 @@ impl<'a> Session<'a> {
                 () = &mut lost => return End::Moved,
                 () = self.node.closing.cancelled() => return End::Moved,
                 () = &mut replaced => return End::taken_over(),
+                () = &mut cut_off => return End::Gone("a self-test has cut the host off for its drill".into()),
                 message = self.host.await_capabilities().then(|()| self.from_agent.message()) => match message {
                     Ok(Some(message)) => {
                         self.opened.handle.heard.send_replace(Instant::now());

@@ -185,6 +185,9 @@ fn task(act: &Act) -> Description {
             format!("hosts matching {:?}", request.selector)
         }
         Act::Maintain(request) => listed(request.hosts.iter()),
+        Act::Selftest(request) => {
+            request.drill.as_ref().map(|host| format!("with a drill on host {host}")).unwrap_or_default()
+        }
         Act::Recover { vms, .. } => listed(vms.iter()),
         Act::RemoveLeftovers { uids } => listed(uids.iter()),
         _ => String::new(),

@@ -10,6 +10,7 @@ mod clone;
 mod image;
 mod image_move;
 mod import;
+mod selftest;
 mod steps;
 pub(super) mod template;
 mod volume;
@@ -65,6 +66,7 @@ pub(super) async fn rehearse(
         Act::CopyVolume(new) => volume::rehearse(&rehearsal, name, new).await,
         Act::MoveImages { pool } => image_move::rehearse(&rehearsal, (*kind, name), pool),
         Act::AdoptVolume(new) => volume_adoption::rehearse(&rehearsal, name, new).await,
+        Act::Selftest(request) => selftest::rehearse(node, request).await,
         _ => Ok(()),
     }
 }
@@ -120,7 +122,7 @@ async fn carry_out(steps: Steps) {
             result => break result,
         }
     };
-    while let Err(fault) = steps.clean_up().await {
+    while let Err(fault) = clean_up(&steps).await {
         tracing::debug!(%fault, "a workflow cannot clean up yet");
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -129,8 +131,18 @@ async fn carry_out(steps: Steps) {
     }
 }
 
+async fn clean_up(steps: &Steps) -> Result<(), Fault> {
+    match steps.task.spec.act {
+        Act::Selftest(_) => Box::pin(selftest::clean_up(steps)).await,
+        _ => steps.clean_up().await,
+    }
+}
+
 /// Returns what was made, in words.
 async fn attempt(steps: &Steps) -> Result<String, Stop> {
+    if let Act::Selftest(request) = &steps.task.spec.act {
+        return Box::pin(selftest::run(steps, request)).await;
+    }
     if !steps.has_result() {
         steps.check_cancelled()?;
         match &steps.task.spec.act {

@@ -1,6 +1,6 @@
 //! The sessions of agents with this controller: at most one for each host, even if two agents have the same identity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -69,8 +69,19 @@ pub struct Sessions {
     pub backpressure: Backpressure,
     pub order_lane: OrderLane,
     handles: Mutex<BTreeMap<HostId, SessionHandle>>,
+    cut_off: watch::Sender<BTreeSet<HostId>>,
     numbers: AtomicU64,
     began: Instant,
+}
+
+/// Keeps a host from having a session until it is dropped. It is only in memory, so it ends with its leader too.
+#[derive(Debug)]
+pub struct CutOff<'a>(&'a Sessions, HostId);
+
+impl Drop for CutOff<'_> {
+    fn drop(&mut self) {
+        self.0.cut_off.send_if_modified(|hosts| hosts.remove(&self.1));
+    }
 }
 
 impl Default for Sessions {
@@ -80,6 +91,7 @@ impl Default for Sessions {
             backpressure: Backpressure::default(),
             order_lane: OrderLane::default(),
             handles: Mutex::default(),
+            cut_off: watch::Sender::default(),
             numbers: AtomicU64::default(),
             began: Instant::now(),
         }
@@ -153,6 +165,21 @@ impl Sessions {
             tracing::warn!(host = %host, address = ?rival.address, "replaced an older session that does not answer");
             rival.replaced.send_replace(true);
         }
+    }
+
+    /// Ends the session of a host, and refuses new ones, as a failed network would.
+    pub fn cut_off(&self, host: HostId) -> CutOff<'_> {
+        self.cut_off.send_if_modified(|hosts| hosts.insert(host));
+        CutOff(self, host)
+    }
+
+    pub fn is_cut_off(&self, host: HostId) -> bool {
+        self.cut_off.borrow().contains(&host)
+    }
+
+    pub async fn until_cut_off(&self, host: HostId) {
+        // The sender is a part of `self`, so this cannot fail.
+        let _ = self.cut_off.subscribe().wait_for(|hosts| hosts.contains(&host)).await;
     }
 
     /// Removes this session of the host, unless another one has replaced it.

@@ -46,6 +46,7 @@ impl Command {
             Self::Migrate { event: MigrationEvent::FilesArrived { .. }, .. } => Level::OFFLINE_MIGRATION,
             Self::DisksUnmade { .. } => Level::MADE_DISKS,
             Self::WorkflowFailed { .. } => Level::WORKFLOWS,
+            Self::SelftestSteps { .. } => Level::SELFTEST,
             Self::Notified { .. } | Self::NotifyFailed { .. } => Level::NOTIFIERS,
             Self::Ha(change) => change.level(),
             Self::Maintain { .. } => Level::MAINTENANCE,

@@ -427,6 +427,14 @@ impl State {
                 let more = vec![Need { verb: Verb::Update, kind: Kind::Pool, scope: Scope::Fleet }];
                 Asked { more, ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
             }
+            // Its guests are in a new project, where only rights for the whole cluster count.
+            Act::Selftest(_) => {
+                let need = |verb, kind| Need { verb, kind, scope: Scope::Fleet };
+                let created = [Kind::Project, Kind::Image, Kind::Vm, Kind::Snapshot, Kind::Backup];
+                let on_vms = [Verb::Update, Verb::Operate, Verb::Console].map(|verb| need(verb, Kind::Vm));
+                let more = created.map(|kind| need(Verb::Create, kind)).into_iter().chain(on_vms).collect();
+                Asked { more, ..Asked::new(Verb::Operate, Kind::Host, Scope::Fleet, &spec.name) }
+            }
             // The image may be anybody's.
             Act::AdoptVolume(_) => {
                 Asked { more: vec![OPERATE_HOSTS], ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
@@ -488,7 +496,7 @@ impl State {
                 let asked = Asked::about(Verb::Create, self, Kind::Task, uid.0);
                 Asked { main: Need { kind: Kind::Image, ..asked.main }, ..asked }
             }
-            Some(task) if matches!(task.spec.act, Act::Maintain(_)) => {
+            Some(task) if matches!(task.spec.act, Act::Maintain(_) | Act::Selftest(_)) => {
                 Asked { main: OPERATE_HOSTS, ..Asked::about(Verb::Operate, self, Kind::Task, uid.0) }
             }
             Some(task) if task.spec.kind == Kind::Host || verb_of_task(task.spec.kind) == Verb::Update => {

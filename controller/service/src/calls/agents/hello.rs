@@ -94,6 +94,9 @@ pub async fn open(
     if view.host(host).is_none() {
         return Err(unknown_host(node, &view, &hello, host));
     }
+    if node.sessions.is_cut_off(host) {
+        return Err(Fault::new(ErrorCode::Unavailable, "a self-test has cut this host off for its drill"));
+    }
     let capabilities = hello.capabilities.clone()?;
     if hello.level < view.level() {
         node.keys.refusals.note(Some(peer.identity), capabilities.address, RefusalCause::OldRelease);

@@ -196,7 +196,7 @@ impl Steps {
         (&snapshot.metadata.name, spec.map(|spec| spec.arch().family()))
     }
 
-    fn tail(&self) -> String {
+    pub(super) fn tail(&self) -> String {
         dunlin_model::workflow::name_suffix(self.task.metadata.uid)
     }
 
@@ -235,7 +235,7 @@ impl Steps {
         if self.is_cancelled(&self.node.replica.read()) { Err(Stop::Cancelled) } else { Ok(()) }
     }
 
-    async fn until(&self, holds: impl Fn(&State) -> bool) -> Result<(), Fault> {
+    pub(super) async fn until(&self, holds: impl Fn(&State) -> bool) -> Result<(), Fault> {
         self.node.replica.watch().wait_for(|view| holds(view)).await.map(drop).map_err(fault::internal)
     }
 
@@ -414,6 +414,9 @@ impl Steps {
             Err(Stop::Cancelled) if matches!(self.task.spec.act, Act::MoveImages { .. }) => {
                 self.progress(TaskPhase::Cancelled, 0, "with the images that had moved in their new pool")
                     .await
+            }
+            Err(Stop::Cancelled) if matches!(self.task.spec.act, Act::Selftest(_)) => {
+                self.progress(TaskPhase::Cancelled, 0, "and its guests were deleted").await
             }
             Err(Stop::Cancelled) => self.progress(TaskPhase::Cancelled, 0, "nothing was made").await,
             Err(Stop::Failed(Fault { code, message, .. })) => {

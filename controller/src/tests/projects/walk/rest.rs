@@ -179,6 +179,7 @@ pub(super) fn tasks() -> Vec<(Expect, Value)> {
         (Refused, task(Kind::Host, "h1", json!("drain"))),
         (Missing(Kind::Image), task(Kind::Image, TARGET, json!({"move_images": {"pool": "share"}}))),
         (Refused, task(Kind::Pool, "share", json!({"adopt_volume": {"name": "new", "rbd_image": "vm-1"}}))),
+        (Refused, task(Kind::Cluster, "", json!({"selftest": {}}))),
         (
             Missing(Kind::Volume),
             task(Kind::Volume, TARGET, json!({"copy_volume": {"name": "new", "project": "shop"}})),

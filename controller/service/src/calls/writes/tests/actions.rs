@@ -46,7 +46,8 @@ drawn! {
     ReleaseVm: 4 release;
     CloneVm: 5 workflows::clone_vm;
     RestoreVm: 6 workflows::restore;
-    StartWorkflow: 3 workflows::create_template, 1 workflows::import_image, 1 workflows::move_image, 1 workflows::adopt_volume;
+    StartWorkflow: 3 workflows::create_template, 1 workflows::import_image, 1 workflows::move_image, 1 workflows::adopt_volume,
+        1 workflows::selftest;
     WithImages: 2 workflows::delete_template;
     CreateSnapshot: 9 take_snapshot;
     UpdateSnapshot: 1 describe_snapshot;

@@ -180,6 +180,17 @@ pub(super) fn adopt_volume(turn: &mut Turn<'_>) -> Done {
     })
 }
 
+/// Its other writes are drawn by themselves.
+pub(super) fn selftest(turn: &mut Turn<'_>) -> Done {
+    turn.leave_project();
+    let act = Act::Selftest(parse(json!({})));
+    workflow(turn, Ask::StartTask { kind: Kind::Cluster, name: "c".to_owned(), act }, |turn, _| {
+        let Ok(Subject::Workflow(task)) = turn.caller.subject else { return Err(nothing_to_do()) };
+        let steps = vec![parse(json!({"check": "start", "outcome": "passed", "took_ms": 1}))];
+        turn.site.apply(&Command::SelftestSteps { task, planned: 1, kept: 0, steps }).map(drop)
+    })
+}
+
 pub(super) fn back_up(turn: &mut Turn<'_>) -> Done {
     let mut spec = json!({"vm_name": turn.vm()?.metadata.name, "pool": "nas"});
     if turn.dice.one_in(4) {
