@@ -107,6 +107,11 @@ pub(crate) enum Noun {
     /// Checks quorum, clocks, disks, free space, certificates, releases, hosts, drivers, VMs, high availability, MAC addresses,
     /// networks, storage pools, backups and notifiers.
     Doctor(dunlin_commands::verbs::doctor::DoctorArgs),
+    /// Prove hosts, storage and networks with small guests
+    ///
+    /// On each host a guest starts, with UEFI and a TPM too, writes to each storage pool, reaches each network, is snapshotted, backed up
+    /// and restored, and migrates to the next host. Other VMs are not disturbed, and all guests are deleted afterwards.
+    Selftest(dunlin_commands::verbs::selftest::SelftestArgs),
     /// Save what a bug report needs, without secrets or user data
     ///
     /// One JSON file with the findings of `doctor`, releases, events, objects and logs. It works without a quorum.
@@ -249,6 +254,7 @@ impl Noun {
             Self::Portal(args) => boxed::portal(session, args),
             Self::Top(args) => boxed::top(session, args),
             Self::Doctor(args) => boxed::doctor(session, args),
+            Self::Selftest(args) => boxed::selftest(session, args),
             Self::SupportBundle(args) => boxed::support_bundle(session, args),
             Self::Driver(verb) => boxed::driver(session, verb),
             Self::Login(args) => boxed::login(session, args),

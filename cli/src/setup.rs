@@ -240,7 +240,7 @@ async fn conclude(
         count => (format!("{count} controllers and survives the loss of any {}", (count - 1) / 2), "host"),
     };
     output::line(&format!(
-        "the cluster has {state}\nto add a machine:\n    dunlin token create --for {role}    # here\n    dunlin join TOKEN                 # there, as root"
+        "the cluster has {state}\nto add a machine:\n    dunlin token create --for {role}    # here\n    dunlin join TOKEN                 # there, as root\nto prove the hosts, their storage and networks:\n    dunlin selftest"
     ))?;
     portal.map_or(Ok(()), |portal| output::line(&portal.text()))
 }

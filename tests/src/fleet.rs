@@ -190,6 +190,7 @@ impl Fleet {
         command
             .args(words)
             .env("DUNLIN_CONFIG", self.root.path().join("contexts.yaml"))
+            .env("DUNLIN_SELFTEST_GUESTS", concat!(env!("CARGO_MANIFEST_DIR"), "/../target/selftest"))
             .env_remove("DUNLIN_ENDPOINT");
         Ok(command)
     }

@@ -35,6 +35,7 @@ use super::portal::{self, PortalArgs};
 use super::record::{self, EventVerb, RecordVerb, TaskVerb};
 use super::rights::{self, ApiTokenVerb, BindingVerb, ProjectVerb, RoleVerb, UserVerb};
 use super::security_group::{self, SecurityGroupVerb};
+use super::selftest::{self, SelftestArgs};
 use super::snapshot::{self, SnapshotVerb};
 use super::support_bundle::{self, SupportBundleArgs};
 use super::template::{self, TemplateVerb};
@@ -69,6 +70,7 @@ boxed! { session:
     portal(args: PortalArgs) => portal::run(session, &args);
     diff(args: DocumentArgs) => apply::diff(session, &args);
     doctor(args: DoctorArgs) => doctor::run(session, &args);
+    selftest(args: SelftestArgs) => selftest::run(session, args);
     driver(verb: DriverVerb) => driver::run(session, verb);
     explain(args: ExplainArgs) => explain::run(session, args);
     get(args: GetArgs) => get::run(session, args);

@@ -29,6 +29,7 @@ pub mod portal;
 pub mod record;
 pub mod rights;
 pub mod security_group;
+pub mod selftest;
 mod session;
 mod shared;
 pub mod simulate;

@@ -61,7 +61,7 @@ async fn follow(session: &Session, task: Object) -> Result<(), Failure> {
 }
 
 /// Returns false if the task has succeeded all the same.
-async fn cancel(session: &Session, task: Object) -> bool {
+pub(crate) async fn cancel(session: &Session, task: Object) -> bool {
     let request = v1::CancelRequest {
         idempotency_key: idempotency_key(),
         kind: Kind::Task.to_wire(),

@@ -1,0 +1,199 @@
+//! Tests `dunlin selftest` on healthy clusters, and on ones with planted faults.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use dunlin_model::selftest::{SelftestOutcome, SelftestReport, SelftestStep};
+use dunlin_tests::{Fleet, FleetOptions, eventually, pool};
+
+/// Limit for a clean-up.
+const LIMIT: Duration = Duration::from_secs(120);
+
+fn start(controllers: u8, hosts: u8, drivers: &'static str) -> anyhow::Result<Fleet> {
+    let fleet = Fleet::start(FleetOptions { controllers, hosts, drivers })?;
+    pool::share(&fleet, "nas", hosts.into())?;
+    Ok(fleet)
+}
+
+/// Runs it, and checks the exit status and the clean-up.
+fn selftest(fleet: &Fleet, options: &[&str]) -> anyhow::Result<SelftestReport> {
+    let output = fleet.run(&[&["selftest", "-o", "json"], options].concat())?;
+    let report: SelftestReport = serde_json::Deserializer::from_str(&output.stdout)
+        .into_iter()
+        .next()
+        .context("no report")?
+        .context(output.stderr)?;
+    println!("{}", output.stdout);
+    ensure!(output.status == if report.has_passed() { 0 } else { 17 }, "exit status {}", output.status);
+    nothing_is_left(fleet).map(|()| report)
+}
+
+fn nothing_is_left(fleet: &Fleet) -> anyhow::Result<()> {
+    eventually("all is deleted", LIMIT, || {
+        let list = |kind| fleet.line(&format!("get {kind}")).map_err(|e| e.to_string());
+        let all = ["vm", "image", "project", "backup", "snapshot"]
+            .map(list)
+            .into_iter()
+            .collect::<Result<String, _>>()?;
+        if all.contains("selftest") { Err(all) } else { Ok(()) }
+    })
+}
+
+fn title(step: &SelftestStep) -> String {
+    let [host, subject] =
+        [&step.host, &step.subject].map(|name| name.as_ref().map_or("", |name| name.as_str()));
+    format!("{host} {} {subject}", step.check.as_str()).trim().to_owned()
+}
+
+fn titles(report: &SelftestReport, outcomes: &[SelftestOutcome]) -> Vec<String> {
+    let mut all: Vec<_> =
+        report.steps.iter().filter(|step| outcomes.contains(&step.outcome)).map(title).collect();
+    all.sort();
+    all
+}
+
+#[test]
+fn real_qemu_a_healthy_cluster_passes() -> anyhow::Result<()> {
+    let fleet = start(1, 2, "qemu")?;
+    fleet.line("vm create other --mem-mib 32 --start --wait")?;
+    let (before, report) = (fleet.vm("other")?.status, selftest(&fleet, &[])?);
+    let of_host = |host, other| {
+        let checks = [
+            "backup nas",
+            &format!("migration {other}"),
+            "network default",
+            "pool local",
+            "pool nas",
+            "snapshot",
+            "start",
+            "tpm",
+            "uefi",
+        ];
+        checks.map(|check| format!("{host} {check}"))
+    };
+    let all = [&of_host("host-1", "host-2")[..], &of_host("host-2", "host-1"), &["links default".to_owned()]]
+        .concat();
+    assert_eq!(titles(&report, &[SelftestOutcome::Passed, SelftestOutcome::Warning]), all);
+    assert_eq!(fleet.vm("other")?.status, before);
+    let refused = |line, why| fleet.line(line).is_err_and(|error| format!("{error:#}").contains(why));
+    ensure!(
+        refused("selftest host-9", "there is no host host-9")
+            && refused("selftest --pool none", "none does not exist")
+    );
+    ensure!(refused(&format!("selftest --drill {}", before.host_name.context("no host")?), "has VM other"));
+    Ok(())
+}
+
+mod long {
+    use std::process::Stdio;
+
+    use rustix::process::Signal;
+
+    use super::*;
+    use crate::share::inside;
+
+    /// Exactly these steps have failed, each with this in its message or remedy.
+    fn has_failed(report: &SelftestReport, expected: &[(&str, &str)]) -> anyhow::Result<()> {
+        assert_eq!(
+            titles(report, &[SelftestOutcome::Failed]),
+            Vec::from_iter(expected.iter().map(|(title, _)| *title))
+        );
+        for (wanted, text) in expected {
+            let step = report.steps.iter().find(|step| title(step) == *wanted).context("no step")?;
+            ensure!(format!("{} {}", step.message, step.remedy).contains(text), "{step:?}");
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn real_qemu_each_planted_fault_has_its_remedy() -> anyhow::Result<()> {
+        let fleet = start(1, 3, "qemu")?;
+        let drop = "nft add table inet planted; nft add chain inet planted input '{ type filter hook input priority 0; }'; nft add rule inet planted input";
+        fleet.on_host("host-2", &format!("{drop} tcp flags == syn drop"))?;
+        fleet.on_host("host-1", &format!("{drop} udp dport 4789 drop"))?;
+        let nas =
+            fleet.json(&["pool", "show", "nas"])?["spec"]["path"].as_str().context("no path")?.to_owned();
+        inside(&fleet, "host-3", &["mount", "--bind", "-o", "ro", &nas, &nas])?;
+        inside(&fleet, "host-1", &["mount", "--bind", "/bin/false", "/usr/bin/swtpm"])?;
+        inside(&fleet, "host-2", &["mount", "-t", "tmpfs", "none", "/usr/share/OVMF"])?;
+        has_failed(
+            &selftest(&fleet, &[])?,
+            &[
+                (
+                    "host-1 migration host-2",
+                    "let host-1 connect to the TCP ports in net.ipv4.ip_local_port_range on host-2",
+                ),
+                ("host-1 tpm", "check that swtpm works on host-1"),
+                ("host-2 uefi", "reinstall the UEFI firmware on host-2"),
+                ("host-3 backup nas", "let host-3 write to pool nas"),
+                ("host-3 pool nas", "let host-3 write to pool nas"),
+                ("links default", "host-1 receives nothing"),
+            ],
+        )
+    }
+
+    /// The wrapper stands for AppArmor: swtpm starts, but cannot use its folder.
+    #[test]
+    fn real_qemu_the_probe_finds_a_tpm_that_cannot_write() -> anyhow::Result<()> {
+        let fleet = start(1, 1, "qemu")?;
+        let wrapper = fleet.scratch().join("swtpm");
+        std::fs::write(
+            &wrapper,
+            "#!/bin/sh\n[ $1 = --version ] || { echo 'Permission denied' >&2; exit 1; }\n",
+        )?;
+        crate::share::run("chmod", &["755", &fleet.scratch().to_string_lossy(), &wrapper.to_string_lossy()])?;
+        fleet.agent("host-1")?.kill()?;
+        let path = format!("{}:{}", fleet.scratch().display(), std::env::var("PATH")?);
+        ensure!(fleet.up_command()?.env("PATH", path).status()?.success());
+        eventually("the probe", LIMIT, || {
+            let host = fleet.line("host show host-1 -o json").map_err(|e| e.to_string())?;
+            if host.contains("no TPM") { Ok(()) } else { Err(host) }
+        })?;
+        has_failed(&selftest(&fleet, &["--pool", "local"])?, &[("host-1 tpm", "AppArmor")])
+    }
+
+    #[test]
+    fn real_qemu_the_drill_restarts_a_guest() -> anyhow::Result<()> {
+        let fleet = start(1, 2, "qemu")?;
+        fleet.line("pool set nas --trust-locks on")?;
+        fleet.line("vm create other --mem-mib 32 --host host-1 --start --wait")?;
+        let (before, report) =
+            (fleet.vm("other")?.status, selftest(&fleet, &["host-2", "--drill", "host-2"])?);
+        let drill = report.steps.last().context("no step")?;
+        ensure!(report.has_passed() && drill.message.starts_with("restarted on host-1"), "{drill:?}");
+        assert_eq!(fleet.vm("other")?.status, before);
+        fleet
+            .line("vm create next --mem-mib 32 --host host-2 --disk size=8,pool=nas --start --wait")
+            .map(drop)
+    }
+
+    #[test]
+    fn real_qemu_it_cleans_up_after_an_interrupt_and_outlives_its_leader() -> anyhow::Result<()> {
+        let fleet = start(3, 1, "qemu")?;
+        let spawn = || {
+            let child = fleet.command(&["selftest"])?.stdout(Stdio::null()).spawn()?;
+            eventually("a guest runs", LIMIT, || {
+                let vms = fleet.line("vm list").map_err(|e| e.to_string())?;
+                if vms.contains("Running") { Ok(()) } else { Err(vms) }
+            })?;
+            anyhow::Ok(child)
+        };
+        let mut child = spawn()?;
+        ensure!(fleet.line("selftest").is_err_and(|error| format!("{error:#}").contains("already running")));
+        rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT)?;
+        ensure!(!child.wait()?.success());
+        nothing_is_left(&fleet)?;
+        let mut child = spawn()?;
+        fleet.controller(fleet.leader()?)?.kill()?;
+        ensure!(child.wait()?.success());
+        nothing_is_left(&fleet)
+    }
+
+    #[test]
+    fn real_guests_of_other_drivers_pass() -> anyhow::Result<()> {
+        let report = selftest(&start(1, 1, "lxc,uml")?, &[])?;
+        let each = ["host-1 network default", "host-1 pool local", "host-1 pool nas", "host-1 start"];
+        assert_eq!(titles(&report, &[SelftestOutcome::Passed]), each.map(|title| [title; 2]).concat());
+        Ok(())
+    }
+}
