@@ -13,6 +13,7 @@ import { DeviceClasses } from "./hosts/DeviceClasses";
 import { HeatMap } from "./hosts/HeatMap";
 import { HostList } from "./hosts/HostList";
 import { Maintain } from "./hosts/Maintain";
+import { Selftest } from "./hosts/Selftest";
 
 const VIEWS = [
   ["table", "Table"],
@@ -20,6 +21,7 @@ const VIEWS = [
   ["balance", "Balancing"],
   ["capacity", "Capacity"],
   ["devices", "Devices"],
+  ["selftest", "Self-test"],
 ] as const;
 
 export default function Hosts(): ReactNode {
@@ -55,6 +57,8 @@ export default function Hosts(): ReactNode {
         <Capacity />
       ) : view === "devices" ? (
         <DeviceClasses />
+      ) : view === "selftest" ? (
+        <Selftest />
       ) : (
         <HostList />
       )}

@@ -25,8 +25,8 @@ const [WARNING_PERCENT, BAD_PERCENT] = [80, 95];
 
 const LOOKS: [LucideIcon, string, string[]][] = [
   [CirclePlay, "good", ["Running"]],
-  [CircleCheck, "good", ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine", "Protected"]],
-  [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled", "Standby", "HA off"]],
+  [CircleCheck, "good", ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine", "Protected", "Passed"]],
+  [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled", "Standby", "HA off", "Skipped"]],
   [CirclePause, "muted", ["Paused", "Saved", "Cordoned", "Maintenance"]],
   [CircleDashed, "warning", ["Pending", "Queued"]],
   [TriangleAlert, "warning", ["Warning", "Aborted", "Nearly full", "Suspended", "Unprotected"]],

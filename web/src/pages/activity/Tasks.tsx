@@ -28,7 +28,7 @@ const titleOf = ({ spec }: Task): string => taskTitle(spec.act);
 /** A task does not name its project, so those with rights in only some projects get the refusal from the server. */
 function Cancel({ task }: { task: Task }): ReactNode {
   const [can, { kind, name }] = [useCan(), task.spec];
-  const isAllowed = task.status.maintenance
+  const isAllowed = task.status.maintenance || task.status.selftest
     ? can("operate", "Host")
     : kind === "Vm" || kind === "Host"
       ? can("operate", kind, ANYWHERE)
@@ -82,7 +82,7 @@ export function TaskNotices({
 }
 
 /** The tasks that are under way, and the newest one if it has just failed. */
-function Notices({ tasks, nowMs }: { tasks: Task[]; nowMs: number }): ReactNode {
+export function Notices({ tasks, nowMs }: { tasks: Task[]; nowMs: number }): ReactNode {
   const [last] = tasks;
   const hasFailed = last?.status.phase === "Failed" && nowMs - Date.parse(last.status.ended ?? "") < FAILURE_SHOWN_MS;
   return (

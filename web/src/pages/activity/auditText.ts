@@ -47,6 +47,7 @@ const PHRASES: Record<string, string> = {
   login: "log in",
   logout: "log out",
   maintain: "start maintenance of #",
+  selftest: "start a self-test #",
   migrate: "migrate @ #",
   "move-disk": "move # for @",
   "move-images": "move @ #",

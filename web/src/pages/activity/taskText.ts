@@ -27,6 +27,7 @@ const TITLES: Record<string, string> = {
   "power status": "BMC test",
   reclaim: "Space reclamation",
   recover: "Recovery",
+  selftest: "Self-test",
 };
 
 /** Takes the act of a task, or its name in an event. */
