@@ -25,6 +25,7 @@ BuildArch: noarch
 Requires: dunlin = %{version}
 Requires(pre): shadow-utils
 Requires(post): coreutils
+Recommends: dunlin-selftest
 Suggests: ipmitool
 
 %description controller
@@ -47,6 +48,16 @@ The service of a host that runs virtual machines and containers for a Dunlin
 cluster. They keep running when this package is upgraded or removed, and are
 shut down with the machine. "dunlin init" or "dunlin join" starts it. Its
 options are in /etc/dunlin/agent.env.
+
+%package selftest
+Summary: Guest for the self-test of a Dunlin cluster
+License: Apache-2.0 AND GPL-2.0-only
+AutoReqProv: no
+
+%description selftest
+The small guest that "dunlin selftest" starts on each host, made of Debian's
+kernel and busybox. Every controller needs it. Their versions and licences
+are in /usr/lib/dunlin-selftest.
 
 %prep
 
@@ -120,9 +131,13 @@ fi
 /usr/lib/systemd/system/dunlin-agent.service
 /usr/lib/systemd/system/dunlin-guests.service
 /usr/lib/systemd/system/dunlin-lease.service
+/usr/lib/systemd/system/dunlin-machines.service
 /usr/lib/sysctl.d/60-dunlin.conf
 /usr/lib/udev/rules.d/12-dunlin.rules
 /usr/share/dunlin-agent
+
+%files selftest
+/usr/lib/dunlin-selftest
 
 %changelog
 * %{changed} Dunlin maintainers <maintainers@dunlin.example> - %{version}-%{release}
