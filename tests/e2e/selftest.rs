@@ -147,43 +147,91 @@ mod long {
         ensure!(fleet.up_command()?.env("PATH", path).status()?.success());
         eventually("the probe", LIMIT, || {
             let host = fleet.line("host show host-1 -o json").map_err(|e| e.to_string())?;
-            if host.contains("no TPM") { Ok(()) } else { Err(host) }
+            if host.contains("\"swtpm\"") { Ok(()) } else { Err(host) }
         })?;
+        fleet.line("vm create windows --mem-mib 64 --tpm")?;
+        ensure!(fleet.run(&["doctor"])?.stdout.contains("swtpm is installed but does not work"));
         has_failed(&selftest(&fleet, &["--pool", "local"])?, &[("host-1 tpm", "AppArmor")])
     }
 
+    fn spawn(fleet: &Fleet, options: &[&str]) -> anyhow::Result<std::process::Child> {
+        let child = fleet.command(&[&["selftest"], options].concat())?.stdout(Stdio::piped()).spawn()?;
+        shows(fleet, "vm list", |vms| {
+            vms.lines().any(|vm| vm.starts_with("selftest") && vm.contains("Running"))
+        })?;
+        Ok(child)
+    }
+
+    fn shows(fleet: &Fleet, line: &str, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+        eventually(line, 2 * LIMIT, || {
+            let output = fleet.line(line).map_err(|e| e.to_string())?;
+            if is_wanted(&output) { Ok(()) } else { Err(output) }
+        })
+    }
+
+    fn stdout(child: std::process::Child) -> anyhow::Result<String> {
+        Ok(String::from_utf8(child.wait_with_output()?.stdout)?)
+    }
+
+    /// Another VM keeps its protection throughout. The second drill gives way to a VM that needs the host.
     #[test]
     fn real_qemu_the_drill_restarts_a_guest() -> anyhow::Result<()> {
-        let fleet = start(1, 2, "qemu")?;
+        let (fleet, drill) = (start(1, 3, "qemu")?, ["host-3", "--pool", "nas", "--drill", "host-3"]);
         fleet.line("pool set nas --trust-locks on")?;
-        fleet.line("vm create other --mem-mib 32 --host host-1 --start --wait")?;
-        let (before, report) =
-            (fleet.vm("other")?.status, selftest(&fleet, &["host-2", "--drill", "host-2"])?);
-        let drill = report.steps.last().context("no step")?;
-        ensure!(report.has_passed() && drill.message.starts_with("restarted on host-1"), "{drill:?}");
-        assert_eq!(fleet.vm("other")?.status, before);
-        fleet
-            .line("vm create next --mem-mib 32 --host host-2 --disk size=8,pool=nas --start --wait")
-            .map(drop)
+        fleet.line("host cordon host-3")?;
+        fleet.line("vm create other --mem-mib 32 --disk size=8,pool=nas --ha --start --wait")?;
+        fleet.line("host uncordon host-3")?;
+        fleet.line("ha suspend --for 1h")?;
+        ensure!(
+            fleet
+                .line("selftest --drill host-3")
+                .is_err_and(|error| format!("{error:#}").contains("suspended"))
+        );
+        fleet.line("ha resume")?;
+        shows(&fleet, "ha forecast -o yaml", |forecast| forecast.contains("bound_s"))?;
+        let (pid, report) = (fleet.vm("other")?.status.pid, selftest(&fleet, &drill)?);
+        let last = report.steps.last().context("no step")?;
+        ensure!(report.has_passed() && last.message.starts_with("restarted on"), "{last:?}");
+        assert_eq!(fleet.vm("other")?.status.pid, pid);
+
+        let child = spawn(&fleet, &drill)?;
+        shows(&fleet, "host list", |hosts| hosts.contains("Down"))?;
+        fleet.line("vm create next --mem-mib 32 --host host-3 --disk size=8,pool=nas --start --wait")?;
+        let output = stdout(child)?;
+        ensure!(output.contains("broken off, since VM next waits for a host"), "{output}");
+        nothing_is_left(&fleet)
+    }
+
+    #[test]
+    fn real_qemu_it_gives_way_to_a_drain() -> anyhow::Result<()> {
+        let fleet = start(1, 2, "qemu")?;
+        let child = spawn(&fleet, &["host-1"])?;
+        fleet.line("host drain host-1 --wait")?;
+        let output = stdout(child)?;
+        ensure!(output.contains("host host-1 is cordoned") && !output.contains("failed"), "{output}");
+        nothing_is_left(&fleet)
     }
 
     #[test]
     fn real_qemu_it_cleans_up_after_an_interrupt_and_outlives_its_leader() -> anyhow::Result<()> {
         let fleet = start(3, 1, "qemu")?;
-        let spawn = || {
-            let child = fleet.command(&["selftest"])?.stdout(Stdio::null()).spawn()?;
-            eventually("a guest runs", LIMIT, || {
-                let vms = fleet.line("vm list").map_err(|e| e.to_string())?;
-                if vms.contains("Running") { Ok(()) } else { Err(vms) }
-            })?;
-            anyhow::Ok(child)
-        };
-        let mut child = spawn()?;
+        let mut child = spawn(&fleet, &[])?;
         ensure!(fleet.line("selftest").is_err_and(|error| format!("{error:#}").contains("already running")));
+        // An image of somebody else, whose name ends like those of the test.
+        let projects = fleet.line("project list")?;
+        let suffix = projects
+            .split_whitespace()
+            .find_map(|word| word.strip_prefix("selftest"))
+            .context("no project")?;
+        fleet.line(&format!(
+            "image import mine{suffix} {}",
+            dunlin_tests::fleet::guest_dir()?.join("cmdline").display()
+        ))?;
         rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::INT)?;
         ensure!(!child.wait()?.success());
         nothing_is_left(&fleet)?;
-        let mut child = spawn()?;
+        fleet.line(&format!("image delete mine{suffix}"))?;
+        let mut child = spawn(&fleet, &[])?;
         fleet.controller(fleet.leader()?)?.kill()?;
         ensure!(child.wait()?.success());
         nothing_is_left(&fleet)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use dunlin_model::cluster::ClusterSpec;
 use dunlin_model::fault::ErrorReason;
 use dunlin_model::host::HostSpec;
-use dunlin_model::recommendation::RecommendationPhase;
+use dunlin_model::recommendation::RecommendationPhase::Expired;
 use dunlin_model::task::{Act, DrainProgress, TaskPhase, TaskSpec};
 use dunlin_model::vm::Power;
 use dunlin_model::{
@@ -128,15 +128,13 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::ForgetVm { vm } => forget_vm(draft, *vm),
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
         Command::WorkflowFailed { task, code, message } => workflow::fail(draft, *task, *code, message),
-        Command::SelftestSteps { task, planned, kept, steps } => {
-            workflow::add_steps(draft, *task, (*planned, *kept), steps)
-        }
+        Command::SelftestSteps { task, kept, new } => workflow::add_steps(draft, *task, *kept, new),
         Command::Progress { task, phase, progress_percent, message, drain } => {
             note_progress(draft, *task, (*phase, *progress_percent), message, *drain)
         }
         Command::Recommend { uid, name, spec } => recommendation::recommend(draft, *uid, name, spec),
-        Command::Expire { recommendation, message } => {
-            recommendation::end(draft, *recommendation, RecommendationPhase::Expired, message)
+        Command::Expire { recommendation: uid, message } => {
+            recommendation::end(draft, *uid, Expired, message)
         }
         Command::NoteEffect { migration, effect } => migration::note_effect(draft, *migration, *effect),
         Command::SeedRights => rights::seed(draft),

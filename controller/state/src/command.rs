@@ -131,7 +131,7 @@ pub enum Command {
     /// A workflow has failed, and has cleaned up.
     WorkflowFailed { task: TaskId, code: ErrorCode, message: String },
     /// Steps of a self-test have ended. They follow the first `kept` of its report.
-    SelftestSteps { task: TaskId, planned: u32, kept: u32, steps: Vec<dunlin_model::selftest::SelftestStep> },
+    SelftestSteps { task: TaskId, kept: u32, new: dunlin_model::selftest::SelftestReport },
     /// The balancer recommends to move a VM. Refused if the VM has moved, or has another open recommendation.
     Recommend { uid: RecommendationId, name: Name, spec: Box<RecommendationSpec> },
     /// An open recommendation is out of date.

@@ -171,12 +171,13 @@ impl State {
     }
 
     /// Does the host count when it is asked whether most hosts are silent? One that runs nothing and is down or cordoned may
-    /// have been switched off.
+    /// have been switched off, and one in a drill is silent on purpose.
     #[must_use]
     pub fn is_expected(&self, host: &Host) -> bool {
         let status = &host.status;
-        status.phase == HostPhase::Up && !host.spec.cordoned
-            || status.reserved.vms > 0 && status.lease.powered_off.is_none()
+        let is_in_use = status.phase == HostPhase::Up && !host.spec.cordoned
+            || status.reserved.vms > 0 && status.lease.powered_off.is_none();
+        is_in_use && !self.is_drilled(host)
     }
 
     /// The terms on which the guest of a VM is to be guarded. None if it is not highly available, or cannot be.

@@ -1,15 +1,38 @@
 //! Starts workflows. The leader carries them out, and each of their steps is a write that is checked by itself.
 
-use dunlin_model::selftest::{SelftestReport, SelftestStep};
+use dunlin_model::host::Host;
+use dunlin_model::selftest::{Selftest, SelftestReport};
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
-use dunlin_model::workflow::Actor;
+use dunlin_model::vm::Vm;
+use dunlin_model::workflow::{Actor, name_suffix};
 use dunlin_model::{ErrorCode, Invalid, Name, TaskId};
 
 use crate::draft::Draft;
-use crate::{Rejected, act, task};
+use crate::{Rejected, State, act, task};
 
 /// Workflows that run or wait at once for one project: enough to make a classroom of clones.
 const PER_PROJECT_MAX: usize = 256;
+
+impl State {
+    /// The self-test under way whose project has this VM.
+    #[must_use]
+    pub fn selftest_of(&self, vm: &Vm) -> Option<&Selftest> {
+        let suffix = vm.spec.project.as_str().strip_prefix("selftest-0")?;
+        self.active_tasks().find_map(|task| match &task.spec.act {
+            Act::Selftest(request) if name_suffix(task.metadata.uid) == suffix => Some(&**request),
+            _ => None,
+        })
+    }
+
+    /// Is the only VM of the host the guest of a drill there?
+    pub(crate) fn is_drilled(&self, host: &Host) -> bool {
+        let is_guest = |vm: &Vm| {
+            vm.spec.ha.is_some()
+                && self.selftest_of(vm).is_some_and(|test| test.drill.as_ref() == Some(&host.metadata.name))
+        };
+        host.status.reserved.vms == 1 && self.host_vms(host.metadata.uid).any(is_guest)
+    }
+}
 
 pub(crate) fn start(
     draft: &mut Draft,
@@ -61,13 +84,13 @@ fn is_over(task: &Task) -> bool {
 pub(crate) fn add_steps(
     draft: &mut Draft,
     uid: TaskId,
-    (planned, kept): (u32, u32),
-    new: &[SelftestStep],
+    kept: u32,
+    new: &SelftestReport,
 ) -> Result<(), Rejected> {
     let mut task = draft.take::<Task>(uid)?;
     let before = task.status.selftest.iter().flat_map(|report| &report.steps).take(kept as usize);
-    let report = SelftestReport { planned, steps: before.chain(new).cloned().collect() };
-    let percent = u32::try_from(report.steps.len() * 99 / planned.max(1) as usize).unwrap_or(0);
+    let report = SelftestReport { planned: new.planned, steps: before.chain(&new.steps).cloned().collect() };
+    let percent = u32::try_from(report.steps.len() * 99 / new.planned.max(1) as usize).unwrap_or(0);
     let summary = report.summary();
     task.status.selftest = Some(report.into());
     draft.put(task);

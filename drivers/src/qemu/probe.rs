@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::VmId;
-use dunlin_model::capabilities::{Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower, NO_TPM};
+use dunlin_model::capabilities::{Accel, AccelProbe, DriverCapabilities, DriverName, DriverPower};
 use dunlin_model::vm::{Arch, CpuLevel};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
@@ -95,9 +95,8 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
             let tpm = super::tpm_probe::try_tpm(&site.config.dir, support).await;
             if let Some(error) = tpm.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-                found.fallbacks.push(format!(
-                    "{NO_TPM}, since swtpm does not work; AppArmor or SELinux may deny it ({error})"
-                ));
+                tracing::warn!(%error, "swtpm does not work");
+                found.gaps.insert(dunlin_model::host_gap::Gap::Swtpm.as_str().to_owned());
             }
             for (works, power) in
                 [(runs("qemu-img").await, DriverPower::Snapshot), (tpm.is_ok(), DriverPower::Tpm)]

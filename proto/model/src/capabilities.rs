@@ -341,9 +341,6 @@ impl std::fmt::Display for DriverName {
     }
 }
 
-/// How the line in `fallbacks` begins that says why an installed swtpm does not work.
-pub const NO_TPM: &str = "no TPM";
-
 /// The message for an operation that a driver does not support. It is the same wherever it is refused.
 #[must_use]
 pub fn unsupported(driver: DriverName, verb: &str) -> String {

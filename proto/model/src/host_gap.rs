@@ -19,11 +19,13 @@ pub enum Gap {
     UsbHost,
     /// The version of the board that all hosts use. Without it a guest gets the newest, which older releases of QEMU do not know.
     FixedBoard,
+    /// A swtpm that works, where one is installed.
+    Swtpm,
 }
 
 impl Gap {
     /// All of them.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::CopyBeforeWrite,
         Self::WritableVmdk,
         Self::SecureBoot2023,
@@ -31,6 +33,7 @@ impl Gap {
         Self::Display,
         Self::UsbHost,
         Self::FixedBoard,
+        Self::Swtpm,
     ];
 
     /// Its name in reports.
@@ -44,6 +47,7 @@ impl Gap {
             Self::Display => "display",
             Self::UsbHost => "usb-host",
             Self::FixedBoard => "fixed-board",
+            Self::Swtpm => "swtpm",
         }
     }
 
@@ -59,6 +63,7 @@ impl Gap {
             Self::Display => spec.vnc.is_some(),
             Self::UsbHost => !spec.devices.is_empty(),
             Self::FixedBoard => spec.machine.is_pc(),
+            Self::Swtpm => spec.tpm,
         }
     }
 }

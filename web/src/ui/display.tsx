@@ -25,7 +25,11 @@ const [WARNING_PERCENT, BAD_PERCENT] = [80, 95];
 
 const LOOKS: [LucideIcon, string, string[]][] = [
   [CirclePlay, "good", ["Running"]],
-  [CircleCheck, "good", ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine", "Protected", "Passed"]],
+  [
+    CircleCheck,
+    "good",
+    ["Up", "Ready", "Succeeded", "Moved", "Active", "Connected", "Allowed", "Fine", "Protected", "Passed"],
+  ],
   [CircleStop, "muted", ["Stopped", "Cancelled", "Disabled", "Standby", "HA off", "Skipped"]],
   [CirclePause, "muted", ["Paused", "Saved", "Cordoned", "Maintenance"]],
   [CircleDashed, "warning", ["Pending", "Queued"]],

@@ -160,7 +160,7 @@ impl<'a> Session<'a> {
                 () = &mut lost => return End::Moved,
                 () = self.node.closing.cancelled() => return End::Moved,
                 () = &mut replaced => return End::taken_over(),
-                () = &mut cut_off => return End::Gone("a self-test has cut the host off for its drill".into()),
+                () = &mut cut_off => return End::Gone("a self-test has cut the host off for its drill"),
                 message = self.host.await_capabilities().then(|()| self.from_agent.message()) => match message {
                     Ok(Some(message)) => {
                         self.opened.handle.heard.send_replace(Instant::now());

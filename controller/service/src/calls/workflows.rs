@@ -78,6 +78,7 @@ pub async fn run(node: &Arc<Node>, term: u64) {
     while node.replica.linearizable().await.is_err() {
         tokio::time::sleep(SEARCH_INTERVAL).await;
     }
+    let _cleaning = AbortOnDropHandle::new(tokio::spawn(clean_up_ended(Arc::clone(node), term)));
     loop {
         let view = views.borrow_and_update().clone();
         let mut tasks: Vec<&Task> = view.active_tasks().filter(|task| task.spec.act.is_workflow()).collect();
@@ -122,19 +123,44 @@ async fn carry_out(steps: Steps) {
             result => break result,
         }
     };
-    while let Err(fault) = clean_up(&steps).await {
-        tracing::debug!(%fault, "a workflow cannot clean up yet");
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
-    while steps.end(&result).await.is_err() {
+    clean_up(&steps).await;
+    while end(&steps, &result).await.is_err() {
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn clean_up(steps: &Steps) -> Result<(), Fault> {
+async fn clean_up(steps: &Steps) {
+    loop {
+        let result = match steps.task.spec.act {
+            Act::Selftest(_) => Box::pin(selftest::clean_up(steps)).await,
+            _ => steps.clean_up().await,
+        };
+        let Err(fault) = result else { return };
+        tracing::debug!(%fault, "a workflow cannot clean up yet");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Cleans up after self-tests that have ended without doing so, as a restore of the cluster ends them.
+async fn clean_up_ended(node: Arc<Node>, term: u64) {
+    let view = node.replica.read();
+    let ended = view
+        .tasks()
+        .filter(|task| matches!(task.spec.act, Act::Selftest(_)) && task.status.phase.is_terminal());
+    let left: Vec<_> = ended
+        .map(|task| Steps::new(Arc::clone(&node), term, task.clone()))
+        .filter(selftest::is_left)
+        .collect();
+    drop(view);
+    for steps in left {
+        clean_up(&steps).await;
+    }
+}
+
+async fn end(steps: &Steps, result: &Result<String, Stop>) -> Result<(), Fault> {
     match steps.task.spec.act {
-        Act::Selftest(_) => Box::pin(selftest::clean_up(steps)).await,
-        _ => steps.clean_up().await,
+        Act::Selftest(_) => selftest::end(steps, result).await,
+        _ => steps.end(result).await,
     }
 }
 

@@ -64,6 +64,10 @@ fn describe(gap: Gap) -> (&'static str, &'static str) {
             "its QEMU is newer than that of other hosts and has only boards of its own, so VMs that start there cannot migrate to those",
             "update the other hosts",
         ),
+        Gap::Swtpm => (
+            "its swtpm is installed but does not work, so VMs with a TPM do not start there",
+            "the agent's log says why. If AppArmor denies it, see docs/distributions.md; then restart the agent",
+        ),
         Gap::SecureBoot2023 => (
             "its keys for secure boot lack Microsoft's authorities of 2023, so VMs that get their keys there cannot boot newer loaders",
             "install the package python3-virt-firmware there, then restart the agent; see \"Secure boot\" in docs/vm-settings.md",

@@ -28,11 +28,12 @@ const titleOf = ({ spec }: Task): string => taskTitle(spec.act);
 /** A task does not name its project, so those with rights in only some projects get the refusal from the server. */
 function Cancel({ task }: { task: Task }): ReactNode {
   const [can, { kind, name }] = [useCan(), task.spec];
-  const isAllowed = task.status.maintenance || task.status.selftest
-    ? can("operate", "Host")
-    : kind === "Vm" || kind === "Host"
-      ? can("operate", kind, ANYWHERE)
-      : can("update", kind === "Pool" ? kind : "Vm", ANYWHERE);
+  const isAllowed =
+    task.status.maintenance || task.status.selftest
+      ? can("operate", "Host")
+      : kind === "Vm" || kind === "Host"
+        ? can("operate", kind, ANYWHERE)
+        : can("update", kind === "Pool" ? kind : "Vm", ANYWHERE);
   const cancel = (): void =>
     perform(result(api.POST("/v1/tasks/{name}/cancel", named(task.metadata.uid))), "Cancelling the task");
   return (

@@ -28,7 +28,9 @@ const titleOf = ({ check, subject }: Step): string => `${CHECKS[check] ?? capita
 
 function StartSelftest(): ReactNode {
   const start = async (values: Values): Promise<string> => {
-    await startTask("Cluster", "", { selftest: { selector: values.optional("selector"), drill: values.optional("drill") } });
+    await startTask("Cluster", "", {
+      selftest: { selector: values.optional("selector"), drill: values.optional("drill") },
+    });
     return "Started the self-test";
   };
   return (
@@ -55,7 +57,10 @@ function Steps({ steps }: { steps: Step[] }): ReactNode {
         { title: "Host", cell: ({ host }) => <ObjectLink kind="Host" name={host} /> },
         { title: "Driver", cell: ({ driver }) => driver ?? <None /> },
         { title: "Step", cell: titleOf },
-        { title: "Time", cell: (step) => (step.outcome === "skipped" ? <None /> : `${(step.took_ms / 1000).toFixed(1)} s`) },
+        {
+          title: "Time",
+          cell: (step) => (step.outcome === "skipped" ? <None /> : `${(step.took_ms / 1000).toFixed(1)} s`),
+        },
         { title: "Details", look: "text", cell: ({ message }) => (message ? <Prose text={message} /> : <None />) },
         { title: "Remedy", look: "text", cell: ({ remedy }) => (remedy ? <Prose text={remedy} /> : <None />) },
       ]}

@@ -14,15 +14,18 @@ mod verdict;
 
 use std::time::Duration;
 
-use dunlin_model::selftest::{Selftest, SelftestOutcome, SelftestReport, SelftestStep};
+use dunlin_model::host::HostPhase;
+use dunlin_model::selftest::SelftestOutcome::{Failed, Skipped};
+use dunlin_model::selftest::{Selftest, SelftestReport, SelftestStep};
+use dunlin_model::task::TaskPhase;
 use dunlin_model::{ErrorCode, Fault};
-use dunlin_state::Command;
+use dunlin_state::{Command, State};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::guest::Guest;
-pub(super) use self::objects::clean_up;
+pub(super) use self::objects::{clean_up, is_left};
 use self::plan::{Job, Plan, Step, Suite};
 use self::verdict::Verdict;
 use super::steps::{Steps, Stop};
@@ -32,6 +35,8 @@ use crate::calls::node::Node;
 const SUITES_MAX: usize = 16;
 /// Least time between two writes of the report.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+/// An agent that was refused tries again within this time.
+const RETURN_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) async fn rehearse(node: &Node, request: &Selftest) -> Result<(), Fault> {
     let view = node.replica.read();
@@ -41,6 +46,7 @@ pub(super) async fn rehearse(node: &Node, request: &Selftest) -> Result<(), Faul
     {
         return Err(Fault::new(ErrorCode::WrongState, format!("no drill is possible: {message}")));
     }
+    request.drill.iter().try_for_each(|_| drill::refuse_suspension(node))?;
     objects::find_guests(node, &plan).await.map(drop)
 }
 
@@ -58,8 +64,30 @@ pub(super) async fn run(steps: &Steps, request: &Selftest) -> Result<String, Sto
     }
 }
 
+pub(super) async fn end(steps: &Steps, result: &Result<String, Stop>) -> Result<(), Fault> {
+    let left = objects::leftovers(steps);
+    match result {
+        Ok(summary) => steps.end(&Ok(format!("{summary}{left}"))).await,
+        Err(Stop::Failed(fault)) => {
+            steps.end(&Err(Fault::new(fault.code, format!("{}{left}", fault.message)).into())).await
+        }
+        Err(Stop::Cancelled) => {
+            steps.progress(TaskPhase::Cancelled, 0, &format!("the test was stopped{left}")).await
+        }
+    }
+}
+
 async fn test(steps: &Steps, request: &Selftest) -> Result<SelftestReport, Stop> {
     objects::delete_guests(steps).await?;
+    // The leader before may have cut that host off.
+    let is_back = |state: &State| {
+        request
+            .drill
+            .iter()
+            .filter_map(|name| state.host_named(name))
+            .all(|host| host.status.phase == HostPhase::Up)
+    };
+    let _ = tokio::time::timeout(RETURN_LIMIT, steps.until(is_back)).await;
     let plan = Plan::new(&steps.node.replica.read(), request)?;
     objects::prepare(steps, &plan).await?;
     let report = watch::Sender::new(SelftestReport { planned: plan.count(), steps: Vec::new() });
@@ -74,9 +102,8 @@ async fn publish(steps: &Steps, mut changes: watch::Receiver<SelftestReport>) {
     loop {
         let SelftestReport { planned, steps: all } = changes.borrow_and_update().clone();
         let (task, count) = (steps.task.metadata.uid, u32::try_from(all.len()).unwrap_or(u32::MAX));
-        let new = all.into_iter().skip(kept as usize).collect();
-        let is_stored =
-            steps.propose(Command::SelftestSteps { task, planned, kept, steps: new }).await.is_ok();
+        let new = SelftestReport { planned, steps: all.into_iter().skip(kept as usize).collect() };
+        let is_stored = steps.propose(Command::SelftestSteps { task, kept, new }).await.is_ok();
         kept = if is_stored { count } else { kept };
         tokio::time::sleep(REPORT_INTERVAL).await;
         if is_stored && changes.changed().await.is_err() {
@@ -106,7 +133,7 @@ impl Run<'_> {
             let driver = job.guest.as_ref().map(|spec| spec.driver);
             if broken.is_some() && broken == driver {
                 job.steps.iter().for_each(|step| {
-                    self.note(step, Verdict::skipped("no guest has started"), Instant::now())
+                    self.note(step, Verdict::skipped("no guest has started"), Instant::now());
                 });
             } else if !self.job(job).await? && job.is_first {
                 broken = driver;
@@ -117,39 +144,42 @@ impl Run<'_> {
 
     /// Returns whether its first step has worked. The others need the guest that it starts.
     async fn job(&self, job: &Job) -> Result<bool, Stop> {
-        let (mut guest, mut has_started) = (None, true);
-        for (index, step) in job.steps.iter().enumerate() {
+        let (mut guest, mut first) = (None, None);
+        for step in &job.steps {
             self.steps.check_cancelled()?;
-            let begun = Instant::now();
-            let verdict = match &step.known {
-                Some(verdict) => verdict.clone(),
-                None if !has_started => Verdict::skipped("no guest has started"),
+            let (begun, withdrawn) = (Instant::now(), || step.withdrawn(&self.steps.node.replica.read()));
+            let verdict = match step.known.clone().or_else(withdrawn) {
+                Some(verdict) => verdict,
+                None if matches!(first, Some(Failed | Skipped)) => Verdict::skipped("no guest has started"),
                 None => match Box::pin(self.step(job, step, &mut guest)).await {
                     Ok(verdict) => verdict,
-                    Err(Stop::Failed(fault)) => verdict::of_fault(step.check, step.names(), &fault),
+                    Err(Stop::Failed(fault)) => {
+                        withdrawn().unwrap_or_else(|| verdict::of_fault(step.check, step.names(), &fault))
+                    }
                     Err(cancelled) => return Err(cancelled),
                 },
             };
-            has_started &= index > 0 || verdict.outcome != SelftestOutcome::Failed;
+            first.get_or_insert(verdict.outcome);
             self.note(step, verdict, begun);
         }
         if let Some(guest) = guest {
             guest.delete().await;
         }
-        Ok(has_started)
+        Ok(first != Some(Failed))
     }
 
     async fn step<'a>(
         &'a self,
         job: &Job,
-        step: &Step,
+        step: &'a Step,
         guest: &mut Option<Guest<'a>>,
     ) -> Result<Verdict, Stop> {
         let Some(spec) = &job.guest else { return checks::links(self.steps, step).await };
         let guest = match guest {
             Some(guest) => guest,
-            None => guest.insert(Guest::create(self.steps, spec).await?),
+            None => guest.insert(Guest::create(self.steps, spec, step).await?),
         };
+        guest.step = step;
         guest.until_running().await?;
         checks::run(guest, step).await
     }

@@ -415,9 +415,6 @@ impl Steps {
                 self.progress(TaskPhase::Cancelled, 0, "with the images that had moved in their new pool")
                     .await
             }
-            Err(Stop::Cancelled) if matches!(self.task.spec.act, Act::Selftest(_)) => {
-                self.progress(TaskPhase::Cancelled, 0, "and its guests were deleted").await
-            }
             Err(Stop::Cancelled) => self.progress(TaskPhase::Cancelled, 0, "nothing was made").await,
             Err(Stop::Failed(Fault { code, message, .. })) => {
                 let task = self.task.metadata.uid;
@@ -426,7 +423,12 @@ impl Steps {
         }
     }
 
-    async fn progress(&self, phase: TaskPhase, progress_percent: u32, message: &str) -> Result<(), Fault> {
+    pub(super) async fn progress(
+        &self,
+        phase: TaskPhase,
+        progress_percent: u32,
+        message: &str,
+    ) -> Result<(), Fault> {
         let task = self.task.metadata.uid;
         let is_shown = |task: &Task| {
             (task.status.phase, task.status.progress_percent, task.status.message.as_str())

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::super::steps::{Steps, Stop, new_object};
 use super::objects;
-use super::plan::GuestSpec;
+use super::plan::{GuestSpec, Step};
 use crate::calls::call::Call;
 use crate::calls::consoles::{self, ConsoleRequest};
 use crate::calls::writes::{Ask, Patched};
@@ -39,6 +39,8 @@ const OUTPUT_BYTES_MAX: usize = 4_096;
 
 pub(super) struct Guest<'a> {
     pub(super) steps: &'a Steps,
+    /// The step that it serves now.
+    pub(super) step: &'a Step,
     pub(super) uid: VmId,
     pub(super) name: Name,
 }
@@ -67,7 +69,8 @@ async fn vm_spec(steps: &Steps, guest: &GuestSpec) -> Result<VmSpec, Fault> {
         Check::Tpm => (spec.tpm, spec.uefi) = (true, (!arch.is_x86()).then(Uefi::default)),
         Check::Pool => disk.pool = subject,
         Check::Network => {
-            spec.nics.extend(subject.map(|name| Nic { network: NicNetwork::Network(name), ..Nic::default() }))
+            spec.nics
+                .extend(subject.map(|name| Nic { network: NicNetwork::Network(name), ..Nic::default() }));
         }
         Check::Drill => (disk.pool, spec.restart) = (subject, RestartPolicy::OnCrash),
         _ => {}
@@ -80,10 +83,10 @@ async fn vm_spec(steps: &Steps, guest: &GuestSpec) -> Result<VmSpec, Fault> {
 }
 
 impl<'a> Guest<'a> {
-    pub(super) async fn create(steps: &'a Steps, guest: &GuestSpec) -> Result<Self, Stop> {
+    pub(super) async fn create(steps: &'a Steps, guest: &GuestSpec, step: &'a Step) -> Result<Self, Stop> {
         let (name, spec) = (objects::new_name(steps)?, vm_spec(steps, guest).await?);
         let vm = new_object(Metadata::new(name.clone(), VmId(Uuid::nil()), Labels::new()), spec.into());
-        Ok(Self { steps, uid: VmId(objects::write(steps, Ask::Create(Object::Vm(vm))).await?), name })
+        Ok(Self { steps, step, uid: VmId(objects::write(steps, Ask::Create(Object::Vm(vm))).await?), name })
     }
 
     /// If this fails, the clean-up of the task deletes the VM.
@@ -105,7 +108,9 @@ impl<'a> Guest<'a> {
             let mut views = self.steps.node.replica.watch();
             loop {
                 let view = views.borrow_and_update().clone();
-                if let Some(result) = result(&view) {
+                if let Some(result) =
+                    self.step.withdrawn(&view).map(|verdict| Err(verdict.message)).or_else(|| result(&view))
+                {
                     return Ok(result);
                 }
                 views.changed().await.map_err(crate::fault::internal)?;

@@ -156,10 +156,27 @@ pub(in super::super) async fn clean_up(steps: &Steps) -> Result<(), Fault> {
     }
     // A schedule may have made a backup meanwhile.
     delete_guests(steps).await?;
-    steps.clean_up().await?;
+    let (view, tail) = (steps.node.replica.read(), steps.tail());
+    let images = view.images().filter(|image| {
+        image.spec.project.as_ref() == Some(&project) && image.metadata.name.as_str().ends_with(&tail)
+    });
+    for uid in Vec::from_iter(images.map(|image| image.metadata.uid.0)) {
+        delete(steps, Kind::Image, uid).await?;
+    }
     let uid = steps.node.replica.read().project_named(&project).map(|project| project.metadata.uid.0);
     match uid {
         Some(uid) => delete(steps, Kind::Project, uid).await,
         None => Ok(()),
     }
+}
+
+pub(in super::super) fn is_left(steps: &Steps) -> bool {
+    project(steps).is_ok_and(|project| steps.node.replica.read().project_named(&project).is_some())
+}
+
+/// What the clean-up could not delete, as the end of the task's message.
+pub(super) fn leftovers(steps: &Steps) -> String {
+    let left = project(steps).ok().filter(|_| is_left(steps));
+    left.map(|project| format!("; project {project} is left, with objects that are protected or in use"))
+        .unwrap_or_default()
 }

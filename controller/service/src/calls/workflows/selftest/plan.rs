@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::capabilities::{Accel, DriverCapabilities, DriverName, DriverPower, NO_TPM};
+use dunlin_model::capabilities::{Accel, DriverCapabilities, DriverName, DriverPower};
 use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::host_gap::Gap;
 use dunlin_model::network::Network;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::selftest::{STEPS_MAX, Selftest, SelftestCheck as Check};
-use dunlin_model::task::{Act, Task};
 use dunlin_model::vm::{Arch, Vm};
-use dunlin_model::workflow::name_suffix;
 use dunlin_model::{Invalid, Name};
 use dunlin_state::State;
 
@@ -62,6 +61,25 @@ impl Step {
     /// The host and the subject, for messages.
     pub(super) fn names(&self) -> (&str, &str) {
         (self.host.as_ref().map_or("the hosts", Name::as_str), self.subject.as_ref().map_or("", Name::as_str))
+    }
+
+    /// Why an admin's change since the plan has made the step pointless. Its guest is then deleted at once, so that it is in no drain's way.
+    pub(super) fn withdrawn(&self, state: &State) -> Option<Verdict> {
+        let of_host = |name: &Name| match state.host_named(name) {
+            Some(host) => (host.spec.cordoned || host.status.standby.is_some())
+                .then(|| format!("host {name} is cordoned or in standby")),
+            None => Some(format!("host {name} was removed")),
+        };
+        let of_subject = |name: &Name| match self.check {
+            Check::Migration => of_host(name),
+            Check::Network | Check::Links => {
+                state.network_named(name).is_none().then(|| "it was deleted".to_owned())
+            }
+            _ => state.pool_named(name).map_or(Some("it was deleted"), objection).map(str::to_owned),
+        };
+        let why =
+            self.host.as_ref().and_then(of_host).or_else(|| self.subject.as_ref().and_then(of_subject))?;
+        Some(Verdict::skipped(&why))
     }
 
     fn failed(self, problem: &str) -> Self {
@@ -178,12 +196,10 @@ impl<'a> Place<'a> {
         let step = self.step(check, None);
         let remedy = format!("install {package} on {}, and restart its agent", self.host.metadata.name);
         let missing = Verdict::skipped("it is not installed; Windows 11 needs it").with_remedy(remedy);
-        self.job(
-            match self.driver.fallbacks.iter().find(|line| check == Check::Tpm && line.starts_with(NO_TPM)) {
-                Some(problem) => step.failed(problem),
-                None => Step { known: self.driver.lacks(power).then_some(missing), ..step },
-            },
-        )
+        if check == Check::Tpm && self.driver.gaps.contains(Gap::Swtpm.as_str()) {
+            return self.job(step.failed("swtpm is installed, but does not work; the agent's log says why"));
+        }
+        self.job(Step { known: self.driver.lacks(power).then_some(missing), ..step })
     }
 }
 
@@ -256,10 +272,10 @@ impl Scope<'_> {
                 && pool.spec.can(PoolVerb::Disks)
                 && (is_qemu || !pool.spec.kind().is_block_storage())
         };
-        jobs.extend(self.usable_pools().filter(has_disks).map(|pool| self.in_pool(place, Check::Pool, pool)));
+        jobs.extend(self.usable_pools().filter(has_disks).map(|pool| in_pool(place, Check::Pool, pool)));
         jobs.extend(self.networks.iter().filter_map(|network| on_network(place, network)));
         if is_qemu {
-            jobs.extend(self.backup_pools().into_iter().map(|pool| self.in_pool(place, Check::Backup, pool)));
+            jobs.extend(self.backup_pools().into_iter().map(|pool| in_pool(place, Check::Backup, pool)));
         }
         jobs
     }
@@ -284,19 +300,9 @@ impl Scope<'_> {
             Some(step(Check::Pool, Some(&pool.metadata.name), Verdict::skipped(objection(pool)?)))
         };
         let none = Verdict::skipped("no pool can have the backup")
-            .with_remedy("create one with `dunlin pool create`");
+            .with_remedy("create one with `dunlin pool create`, or select one with --pool");
         let no_backups = self.backup_pools().is_empty().then(|| step(Check::Backup, None, none));
         self.pools.iter().filter_map(skipped).chain(no_backups).collect()
-    }
-
-    fn in_pool(&self, place: Place<'_>, check: Check, pool: &Pool) -> Job {
-        let step = place.step(check, Some(&pool.metadata.name));
-        let seen = place.host.status.capabilities.pools.get(&pool.metadata.name);
-        place.job(match seen.filter(|seen| !seen.problem.is_empty()) {
-            _ if self.state.has_pool(place.host, &pool.metadata.name) => step,
-            Some(seen) => step.failed(&seen.problem),
-            None => step.failed("the host does not have the pool yet"),
-        })
     }
 
     /// The hosts that can exchange guests form a ring, so that each is a source and a destination.
@@ -348,6 +354,14 @@ impl Scope<'_> {
     /// A pool that keeps the host from the disk without a reset or a power cut.
     fn drill_pool(&self, host: &Host) -> Result<&Pool, String> {
         occupant(self.state, host).map_or(Ok(()), Err)?;
+        let others = self
+            .state
+            .hosts()
+            .filter(|other| other.metadata.uid != host.metadata.uid && refuse_host(other).is_ok());
+        let is_protected = |vm: &Vm| vm.status.lease.is_some() && self.state.selftest_of(vm).is_none();
+        if others.count() < 2 && self.state.active_vms().any(is_protected) {
+            return Err("highly available VMs would have no other host meanwhile".to_owned());
+        }
         let is_safe = |pool: &&Pool| {
             let has_barrier =
                 host.status.capabilities.pools.get(&pool.metadata.name).is_some_and(|seen| seen.has_barrier);
@@ -364,6 +378,15 @@ impl Scope<'_> {
         let none = "the host shares no pool with another that protects disks: NFS, Ceph, a SAN with reservations, or a directory with --trust-locks";
         self.usable_pools().filter(is_safe).find(is_shared).ok_or_else(|| none.to_owned())
     }
+}
+
+fn in_pool(place: Place<'_>, check: Check, pool: &Pool) -> Job {
+    let step = place.step(check, Some(&pool.metadata.name));
+    let seen = place.host.status.capabilities.pools.get(&pool.metadata.name);
+    place.job(match seen.filter(|seen| !seen.problem.is_empty()) {
+        Some(seen) => step.failed(&seen.problem),
+        None => step,
+    })
 }
 
 /// None: the guest has no place on that network.
@@ -385,13 +408,7 @@ fn on_network(place: Place<'_>, network: &Network) -> Option<Job> {
 /// Why a host is not empty, apart from guests of self-tests.
 pub(super) fn occupant(state: &State, host: &Host) -> Option<String> {
     let (id, name) = (host.metadata.uid, &host.metadata.name);
-    let is_foreign = |vm: &&Vm| {
-        let is_its = |task: &Task| {
-            matches!(task.spec.act, Act::Selftest(_))
-                && vm.spec.project.as_str().ends_with(&name_suffix(task.metadata.uid))
-        };
-        !state.active_tasks().any(is_its)
-    };
+    let is_foreign = |vm: &&Vm| state.selftest_of(vm).is_none();
     let arriving = state.host_migrations(id).filter_map(|migration| state.vm(migration.spec.vm));
     let vm = state.host_vms(id).chain(arriving).find(is_foreign)?;
     Some(format!("host {name} has VM {}: drain it, and uncordon it", vm.metadata.name))

@@ -69,7 +69,7 @@ pub(super) fn remedy(check: SelftestCheck, host: &str, subject: &str) -> String 
 pub(super) fn of_fault(check: SelftestCheck, (host, subject): (&str, &str), fault: &Fault) -> Verdict {
     let remedy = match fault.code {
         dunlin_model::ErrorCode::NoCapacity => {
-            format!("make room for a small VM; see `dunlin host show {host}`")
+            format!("{host} has to be up, and have room for a small VM; see `dunlin explain host {host}`")
         }
         _ if fault.message.contains("fetch image") => {
             format!("let {host} open further connections to the controllers, and check its free space")

@@ -186,8 +186,9 @@ pub(super) fn selftest(turn: &mut Turn<'_>) -> Done {
     let act = Act::Selftest(parse(json!({})));
     workflow(turn, Ask::StartTask { kind: Kind::Cluster, name: "c".to_owned(), act }, |turn, _| {
         let Ok(Subject::Workflow(task)) = turn.caller.subject else { return Err(nothing_to_do()) };
-        let steps = vec![parse(json!({"check": "start", "outcome": "passed", "took_ms": 1}))];
-        turn.site.apply(&Command::SelftestSteps { task, planned: 1, kept: 0, steps }).map(drop)
+        let new =
+            parse(json!({"planned": 1, "steps": [{"check": "start", "outcome": "passed", "took_ms": 1}]}));
+        turn.site.apply(&Command::SelftestSteps { task, kept: 0, new }).map(drop)
     })
 }
 
