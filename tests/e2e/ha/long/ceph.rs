@@ -241,8 +241,11 @@ fn vms_and_volumes_are_recovered_in_a_new_cluster() -> anyhow::Result<()> {
     fleet.line(&format!("volume upload sent {file} --pool ceph"))?;
     fleet.line(&format!("volume upload moved {file} --pool local --host host-1"))?;
     fleet.line("volume move moved --pool ceph --wait")?;
-    let volume = fleet.json(&["volume", "show", "data"])?["metadata"]["uid"].take();
-    ceph.await_document(volume.as_str().context("no UID")?, "volume.json", "data")?;
+    let uid = |name| anyhow::Ok(fleet.json(&["volume", "show", name])?["metadata"]["uid"].take());
+    let volume = uid("data")?;
+    for name in ["data", "sent", "moved"] {
+        ceph.await_document(uid(name)?.as_str().context("no UID")?, "volume.json", name)?;
+    }
     ceph.await_document(&fleet.vm(VM)?.metadata.uid.to_string(), "vm.json", "\"data\"")?;
     fleet.controller(1)?.kill()?;
     HOSTS[..2].iter().try_for_each(|host| site.cut_power(host))?;
