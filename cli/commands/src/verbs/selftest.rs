@@ -134,13 +134,10 @@ fn conclude(format: Format, Task { metadata, status, .. }: &Task) -> Result<(), 
     }
     match format {
         Format::Json | Format::Yaml => output::value(format, report)?,
-        Format::Table | Format::Wide if report.has_passed() => {
-            output::line(&if status.phase == TaskPhase::Succeeded {
-                status.message.clone()
-            } else {
-                report.summary()
-            })?
+        Format::Table | Format::Wide if status.phase == TaskPhase::Succeeded => {
+            output::line(&status.message)?
         }
+        Format::Table | Format::Wide if report.has_passed() => output::line(&report.summary())?,
         Format::Table | Format::Wide => {}
     }
     if report.has_passed() {
