@@ -13,7 +13,7 @@ mod long {
         let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
         fleet.line("cluster set --cpu-overcommit-percent 10000")?;
         for number in 0..VMS {
-            fleet.line(&format!("vm create vm-{number} --mem-mib 16 --disk size=1 --start"))?;
+            fleet.line(&format!("vm create vm-{number} --mem-mib 16 --disk empty=1 --start"))?;
         }
         eventually("all run", Duration::from_secs(480), || {
             let list = fleet.line("vm list").map_err(|e| e.to_string())?;

@@ -133,9 +133,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
             note_progress(draft, *task, (*phase, *progress_percent), message, *drain)
         }
         Command::Recommend { uid, name, spec } => recommendation::recommend(draft, *uid, name, spec),
-        Command::Expire { recommendation: uid, message } => {
-            recommendation::end(draft, *uid, Expired, message)
-        }
+        Command::Expire { recommendation: id, message } => recommendation::end(draft, *id, Expired, message),
         Command::NoteEffect { migration, effect } => migration::note_effect(draft, *migration, *effect),
         Command::SeedRights => rights::seed(draft),
         Command::NoteUse { token } => rights::note_use(draft, *token),
