@@ -135,7 +135,7 @@ fn conclude(format: Format, Task { metadata, status, .. }: &Task) -> Result<(), 
     match format {
         Format::Json | Format::Yaml => output::value(format, report)?,
         Format::Table | Format::Wide if status.phase == TaskPhase::Succeeded => {
-            output::line(&status.message)?
+            output::line(&status.message)?;
         }
         Format::Table | Format::Wide if report.has_passed() => output::line(&report.summary())?,
         Format::Table | Format::Wide => {}
