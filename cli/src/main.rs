@@ -52,6 +52,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Noun::Controller(ControllerArgs { verb: None, daemon: Some(mut args) }) => {
             // Not read by clap: it would treat the variable like an argument, and then allow no verb.
             args.token = args.token.or_else(join_token);
+            args.selftest_guests =
+                args.selftest_guests.or_else(|| variable("DUNLIN_SELFTEST_GUESTS").map(Into::into));
             daemon::controller(args, logs().as_deref(), collector.as_deref())
         }
         Noun::Terraform(terraform::TerraformVerb::Install) => terraform::install(std::env::home_dir()),

@@ -63,9 +63,9 @@ pub(crate) struct DaemonArgs {
     /// Private key for --public-certificate, as PEM
     #[arg(long, value_name = "FILE", requires = "public_certificate")]
     pub(crate) public_key: Option<PathBuf>,
-    /// Folder with the guests of `dunlin selftest`
-    #[arg(long, env = "DUNLIN_SELFTEST_GUESTS", value_name = "DIR", default_value = dunlin_controller::SELFTEST_GUESTS)]
-    pub(crate) selftest_guests: PathBuf,
+    /// Folder with the guests of `dunlin selftest` [default: /usr/lib/dunlin-selftest] [env: DUNLIN_SELFTEST_GUESTS]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) selftest_guests: Option<PathBuf>,
     /// Address to listen on for libvirt clients using qemu+tls://, e.g. 0.0.0.0:16514 [default: none]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) libvirt_listen: Option<std::net::SocketAddr>,
