@@ -78,12 +78,17 @@ async fn tend(host: Arc<Host>, driver: Arc<dyn Hypervisor>) {
             host.environment.within(AGAIN_AFTER, changed(&mut presence)).await;
             continue;
         }
+        let keep_probing = async {
+            loop {
+                probe(&host, &*driver).await;
+                driver.until_probe_is_outdated().await;
+            }
+        };
         tokio::select! {
             biased;
-            () = probe(&host, &*driver) => {}
-            () = changed(&mut presence) => continue,
+            () = keep_probing => {}
+            () = changed(&mut presence) => {}
         }
-        changed(&mut presence).await;
     }
 }
 

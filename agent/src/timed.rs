@@ -83,6 +83,10 @@ macro_rules! verbs {
                 self.0.probe().await
             }
 
+            async fn until_probe_is_outdated(&self) {
+                self.0.until_probe_is_outdated().await;
+            }
+
             fn presence(&self) -> watch::Receiver<Presence> {
                 self.0.presence()
             }

@@ -77,6 +77,11 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
     /// a usable accelerator.
     async fn probe(&self) -> DriverCapabilities;
 
+    /// Returns once another probe would find something else than the last one. For most drivers that is never.
+    async fn until_probe_is_outdated(&self) {
+        std::future::pending().await
+    }
+
     /// Whether the hypervisor answers, now and whenever that changes. A driver that needs no daemon is always `Here`.
     /// When one was `Away` and is back, the caller has to list its guests again.
     fn presence(&self) -> watch::Receiver<Presence> {

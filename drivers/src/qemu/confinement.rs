@@ -25,6 +25,7 @@ use rustix::thread::{self, CapabilitySet, CapabilitySets};
 
 pub(super) use self::file_rules::Grant;
 use self::uid::ReservedUid;
+use super::findings;
 use super::probe::{self, BootFailure};
 use super::{Site, program};
 
@@ -69,11 +70,11 @@ pub(super) struct Support {
 
 /// What this host supports. Tried only once, with a QEMU that has to run its firmware.
 pub(super) async fn support(site: &Site) -> &Support {
-    site.confinement.get_or_init(|| find_support(site)).await
+    findings::of(site).await.confinement.get_or_init(|| find_support(site)).await
 }
 
 async fn find_support(site: &Site) -> Support {
-    let accel = if probe::kvm(site).await.usable { Accel::Kvm } else { Accel::Tcg };
+    let accel = if findings::kvm(site).await.usable { Accel::Kvm } else { Accel::Tcg };
     let available = Means { own_uid: geteuid().is_root(), landlock: file_rules::are_supported() };
     let mut support = Support {
         program: program::locate(&site.config.binary),

@@ -52,6 +52,10 @@ impl Hypervisor for Qemu {
         probe::probe(&self.site).await
     }
 
+    async fn until_probe_is_outdated(&self) {
+        super::findings::until_outdated(&self.site).await;
+    }
+
     async fn list(&self) -> DriverResult<Vec<Guest>> {
         self.adopt("list").await?;
         Ok(self.guests().values().filter_map(Handle::guest).collect())

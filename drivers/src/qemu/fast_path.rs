@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::caching::Aio;
 use super::confinement::{self, Support};
+use super::findings;
 use super::probe::{self, BootFailure};
 use super::{Site, cpu, tap};
 
@@ -26,12 +27,12 @@ pub(super) struct FastPath {
 
 /// Probed only once.
 pub(super) async fn of(site: &Site) -> &FastPath {
-    site.fast_path.get_or_init(|| find(site)).await
+    findings::of(site).await.fast_path.get_or_init(|| find(site)).await
 }
 
 async fn find(site: &Site) -> FastPath {
     let (support, mut fallbacks) = (confinement::support(site).await, Vec::new());
-    let accel = if probe::kvm(site).await.usable { Accel::Kvm } else { Accel::Tcg };
+    let accel = if findings::kvm(site).await.usable { Accel::Kvm } else { Accel::Tcg };
     let mut works = |fallback: &str, result: Result<(), String>| {
         result.map_err(|why| fallbacks.push(format!("{fallback} ({why})"))).is_ok()
     };

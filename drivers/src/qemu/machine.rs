@@ -11,7 +11,7 @@ use super::owner::Owner;
 use super::pci::PciPorts;
 use super::sockets::{Memory, Vcpus};
 use super::tuning::{self, Tuning};
-use super::{Site, command, emulator, fast_path, probe, save, tap};
+use super::{Site, command, emulator, fast_path, findings, probe, save, tap};
 use crate::hypervisor::{Launch, LaunchDevice, LaunchMode};
 
 /// The machine of a new process.
@@ -94,7 +94,7 @@ async fn choose_accel(site: &Site, spec: &VmSpec, choice: AccelChoice) -> Result
             || Fault::Refused(format!("KVM on {} does not run {} guests", site.config.arch, spec.arch()));
         return (choice == AccelChoice::Any).then_some(Accel::Tcg).ok_or_else(refused);
     }
-    let kvm = probe::kvm(site).await;
+    let kvm = findings::kvm(site).await;
     match (kvm.usable, choice) {
         (true, _) => Ok(Accel::Kvm),
         (false, AccelChoice::Kvm) => Err(Fault::Refused(format!("KVM does not work here: {}", kvm.evidence))),
@@ -130,7 +130,7 @@ impl Owner {
         if !arch.is_x86() || !self.site.config.arch.is_x86() {
             return Ok(());
         }
-        let has_kvm = probe::kvm(&self.site).await.usable;
+        let has_kvm = findings::kvm(&self.site).await.usable;
         // A host with KVM does not know which features it can emulate.
         let Some(cpu) = self.record.pci.cpu.as_mut().filter(|cpu| has_kvm == (cpu.accel == Accel::Kvm))
         else {

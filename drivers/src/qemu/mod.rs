@@ -42,6 +42,7 @@ mod emulator;
 mod fast_path;
 mod fault;
 mod fd_sets;
+mod findings;
 mod firmware;
 mod firmware_changes;
 mod firmware_state;
@@ -104,7 +105,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use dunlin_model::capabilities::{AccelProbe, DriverName};
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::causes::chain;
 use dunlin_model::vm::Arch;
 use dunlin_model::{Incarnation, VmId};
@@ -180,11 +181,8 @@ pub struct Qemu {
 struct Site {
     config: QemuConfig,
     notices: broadcast::Sender<Notice>,
-    kvm: OnceCell<AccelProbe>,
-    hardware: OnceCell<probe::Hardware>,
+    probed: findings::Probed,
     emulators: OnceCell<Vec<emulator::Installed>>,
-    confinement: OnceCell<confinement::Support>,
-    fast_path: OnceCell<fast_path::FastPath>,
     /// Held while the host is searched for unmanaged guests.
     looking: Arc<tokio::sync::Mutex<()>>,
 }
@@ -223,9 +221,8 @@ impl Qemu {
     #[must_use]
     pub fn new(config: QemuConfig) -> Self {
         let (notices, _) = broadcast::channel(NOTICES_MAX);
-        let (kvm, hardware, emulators, confinement, fast_path, looking) = Default::default();
-        let site =
-            Arc::new(Site { config, notices, kvm, hardware, emulators, confinement, fast_path, looking });
+        let (probed, emulators, looking) = Default::default();
+        let site = Arc::new(Site { config, notices, probed, emulators, looking });
         Self { site, guests: Mutex::default(), adopted: OnceCell::new() }
     }
 

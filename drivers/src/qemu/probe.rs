@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::confinement::{self, Confinement, Support};
 use super::pci::PCI_PANIC;
 use super::qmp::{Qmp, QmpError};
-use super::{Site, command, cpu, emulator, fast_path, firmware, gaps, kvm, network_disk, tls};
+use super::{Site, command, cpu, emulator, fast_path, findings, firmware, gaps, network_disk, tls};
 
 /// Deadline of a probe. QEMU starts within 0.1 s, and without KVM its firmware needs as long again for its first output.
 const PROBE_DEADLINE: Duration = Duration::from_secs(20);
@@ -66,7 +66,7 @@ const COMMANDS: &[(DriverPower, &[&str])] = &[
 /// Probes everything. What does not work is reported, never returned as an error.
 pub(super) async fn probe(site: &Site) -> DriverCapabilities {
     let (offers, kvm, support, emulators) =
-        tokio::join!(offers(site), kvm(site), confinement::support(site), emulator::all(site));
+        tokio::join!(offers(site), findings::kvm(site), confinement::support(site), emulator::all(site));
     let tcg = match support.boot.clone().filter(|boot| boot.accel == Accel::Tcg) {
         Some(boot) => boot,
         None => boots(site, Accel::Tcg).await,
@@ -79,7 +79,7 @@ pub(super) async fn probe(site: &Site) -> DriverCapabilities {
             found.machines = offers.machines;
             found.cpu_features.clone_from(&offers.hardware.cpu_features);
             // An error means that the hardware is known from an earlier call.
-            let _ = site.hardware.set(offers.hardware.clone());
+            let _ = findings::of(site).await.hardware.set(offers.hardware.clone());
             found.fallbacks.clone_from(&fast_path::of(site).await.fallbacks);
             if !offers.hardware.exports_from_threads {
                 found.fallbacks.push(format!(
@@ -125,22 +125,6 @@ async fn runs(program: &str) -> bool {
     dunlin_program::run(dunlin_program::command(program).arg("--version"), deadline).await.is_ok()
 }
 
-/// Whether KVM runs a vCPU on this host. Tried only once, since it cannot change while the kernel runs.
-pub(super) async fn kvm(site: &Site) -> AccelProbe {
-    let find = || async {
-        let device = site.config.kvm.clone();
-        let verdict = tokio::task::spawn_blocking(move || kvm::try_vcpu(&device)).await;
-        match verdict.expect("the KVM probe does not panic") {
-            Err(evidence) => AccelProbe { accel: Accel::Kvm, usable: false, evidence },
-            Ok(evidence) => {
-                let boots = boots(site, Accel::Kvm).await;
-                AccelProbe { evidence: format!("{evidence}; {}", boots.evidence), ..boots }
-            }
-        }
-    };
-    site.kvm.get_or_init(find).await.clone()
-}
-
 /// The virtual hardware in which builds of QEMU differ.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hardware {
@@ -174,7 +158,7 @@ fn has_reliable_io_uring(version: [u64; 3]) -> bool {
 /// The hardware of this host's QEMU. Asked only once, since the agent is restarted after an update of QEMU.
 pub(super) async fn hardware(site: &Site) -> &Hardware {
     let ask = || async { offers(site).await.map(|offers| offers.hardware).unwrap_or_default() };
-    site.hardware.get_or_init(ask).await
+    findings::of(site).await.hardware.get_or_init(ask).await
 }
 
 /// What one program of QEMU can do.
@@ -189,7 +173,7 @@ pub(super) struct Offers {
 }
 
 async fn offers(site: &Site) -> Result<Offers, String> {
-    let (on_kvm, arch) = (kvm(site).await.usable, site.config.arch);
+    let (on_kvm, arch) = (findings::kvm(site).await.usable, site.config.arch);
     query(&site.config.binary, on_kvm, |qmp| async move {
         let mut offers = machine_offers(&qmp, arch, on_kvm).await?;
         offers.powers.extend(functions(&qmp).await?);
@@ -380,7 +364,7 @@ pub(super) enum BootFailure {
     TimedOut(String),
 }
 
-async fn boots(site: &Site, accel: Accel) -> AccelProbe {
+pub(super) async fn boots(site: &Site, accel: Accel) -> AccelProbe {
     let failed = |(BootFailure::Failed(evidence) | BootFailure::TimedOut(evidence))| AccelProbe {
         accel,
         usable: false,

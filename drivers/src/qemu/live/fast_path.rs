@@ -77,7 +77,8 @@ mod long {
         let fleet = Fleet::new();
         let [a, b, probed] = ["a", "b", "c"].map(|host| with(&fleet, host, by_age()[1]));
         for qemu in [&a, &b] {
-            qemu.site
+            crate::qemu::findings::of(&qemu.site)
+                .await
                 .hardware
                 .set(Hardware { loses_interrupts: false, ..hardware(&probed.site).await.clone() })
                 .expect("not probed");
@@ -210,7 +211,11 @@ mod nested {
 
         let first = fleet.cpuid("a", a).await;
         let [mut qemu, without_vhost, c] = ["a", "b", "c"].map(|host| fleet.driver(host));
-        without_vhost.site.fast_path.set(FastPath::default()).expect("not probed");
+        crate::qemu::findings::of(&without_vhost.site)
+            .await
+            .fast_path
+            .set(FastPath::default())
+            .expect("not probed");
         for (to, interface, vhost_threads) in [(without_vhost, "tb", 0), (c, "tc", 2)] {
             let incoming = Launch { nics: vec![tap(interface)], ..fleet.receiver(&qemu, &launch).await };
             qemu = fleet.move_between(qemu, to, incoming).await;

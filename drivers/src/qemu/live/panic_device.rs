@@ -16,8 +16,8 @@ async fn a_build_without_the_pci_device_gets_the_other() {
     let (usual, lacking) = (fleet.driver("usual"), fleet.driver("a"));
     let found = probe::hardware(&usual.site).await;
     assert!(!found.lacks_pci_panic);
-    lacking
-        .site
+    crate::qemu::findings::of(&lacking.site)
+        .await
         .hardware
         .set(Hardware { boards: found.boards.clone(), lacks_pci_panic: true, ..Hardware::default() })
         .expect("not probed");
