@@ -231,6 +231,7 @@ const LAYERS: &[Layer] = &[
             "dunlin-drivers",
             "dunlin-model",
             "dunlin-pki",
+            "dunlin-program",
             "dunlin-proto",
             "dunlin-scheduler",
         ],

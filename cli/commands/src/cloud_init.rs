@@ -6,7 +6,6 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 
 use dunlin_model::vm::cloud_init::SSH_KEYS_BYTES_MAX;
 use dunlin_model::vm::{CloudInit, SshKey};
@@ -86,15 +85,8 @@ pub fn read_ssh_keys(flag: &str, files: &[PathBuf]) -> Result<Vec<SshKey>, Inval
 }
 
 fn unpack(file: &Path, take: &dyn Fn(&mut dyn Read) -> io::Result<Vec<u8>>) -> io::Result<Vec<u8>> {
-    let mut gzip = Command::new("gzip");
-    gzip.arg("-dc").stdin(File::open(file)?).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut gzip = gzip.spawn()?;
-    let bytes = gzip.stdout.take().map_or(Ok(Vec::new()), |mut printed| take(&mut printed));
-    // If this side stops reading, the program is killed by a signal and has no exit status.
-    match gzip.wait()?.code() {
-        Some(1) => Err(io::Error::other("it is damaged or truncated")),
-        _ => bytes,
-    }
+    let mut unpacked = flate2::read::MultiGzDecoder::new(File::open(file)?);
+    take(&mut unpacked).map_err(|_| io::Error::other("it is damaged or truncated"))
 }
 
 /// Refuses data that cloud-init would ignore. Blank lines before the user data are removed, because a script would not run with them.
@@ -291,7 +283,7 @@ mod tests {
         assert_eq!(saved(b"\xef\xbb\xbf#!/bin/sh\r\necho hi\r\n", 18), Ok("#!/bin/sh\necho hi\n".to_owned()));
         assert!(saved(b"#!/bin/sh\necho hi\n", 17).unwrap_err().ends_with("at most 17 bytes"));
         std::fs::write(&file, "#cloud-config\n").unwrap();
-        let packed = Command::new("gzip").arg("-c").arg(&file).output().unwrap().stdout;
+        let packed = std::process::Command::new("gzip").arg("-c").arg(&file).output().unwrap().stdout;
         assert_eq!(saved(&packed, 100), Ok("#cloud-config\n".to_owned()));
         assert!(saved(&packed[..packed.len() - 9], 100).unwrap_err().contains("damaged or truncated"));
     }

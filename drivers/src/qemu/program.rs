@@ -3,14 +3,17 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::time::Duration;
 
 use dunlin_model::vm::Arch;
+use dunlin_program::{Deadline, command, run_blocking};
 
 /// The name that QEMU's own build gives it.
 const USUAL: &str = Arch::NATIVE.facts().program;
 /// Where RHEL and its rebuilds have it, outside of PATH.
 const RHEL: &str = "/usr/libexec/qemu-kvm";
+/// Deadline of a search of PATH, which may have folders on a server that hangs.
+const SEARCH_DEADLINE: Deadline = Deadline::After(Duration::from_secs(60));
 /// Prefixes of the names of QEMU programs.
 const PREFIXES: [&str; 3] = ["qemu-system-", "qemu-kvm", "kvm"];
 
@@ -22,10 +25,13 @@ pub(super) fn qemu_name(program: &str) -> Option<&str> {
 /// The file that the agent's PATH has for a program, or else its name. A confined process would skip folders that it cannot read, and
 /// might run another one.
 pub(super) fn locate(program: &Path) -> PathBuf {
-    let output = Command::new("/bin/sh").args(["-c", "command -v \"$0\""]).arg(program).output();
-    let found = output.ok().filter(|output| output.status.success());
-    found
-        .map_or_else(|| program.to_owned(), |output| OsStr::from_bytes(output.stdout.trim_ascii_end()).into())
+    search(program).unwrap_or_else(|| program.to_owned())
+}
+
+fn search(program: &Path) -> Option<PathBuf> {
+    let found =
+        run_blocking(command("/bin/sh").args(["-c", "command -v \"$0\""]).arg(program), SEARCH_DEADLINE);
+    Some(OsStr::from_bytes(found.ok()?.trim_ascii_end()).into())
 }
 
 /// The program on this host. If there is none, the usual name, so that errors say what to install.
@@ -34,8 +40,7 @@ pub(super) fn find() -> PathBuf {
 }
 
 fn choose(usual: &str, fallback: &Path) -> PathBuf {
-    let is_missing = || Command::new(usual).arg("--version").output().is_err();
-    if fallback.is_file() && is_missing() { fallback.to_owned() } else { usual.into() }
+    if fallback.is_file() && search(Path::new(usual)).is_none() { fallback.to_owned() } else { usual.into() }
 }
 
 #[cfg(test)]

@@ -4,15 +4,14 @@
 //! private key, prompts for nothing, and runs nothing in the guest.
 
 use std::io::Write as _;
-use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::vm::Vm;
+use dunlin_program::{Cause, Deadline, command, run};
 use tempfile::NamedTempFile;
-use tokio::process::Command;
 
 use super::route::Route;
-use super::{STARTING_SSH, default_user, host_key_alias};
+use super::{default_user, host_key_alias};
 use crate::args::Format;
 use crate::failure::Failure;
 
@@ -43,8 +42,10 @@ impl KeyProbe {
         let keys = vm.spec.cloud_init.iter().flat_map(|cloud_init| &cloud_init.ssh_keys);
         let key = keys.filter(|key| !key.has_options()).find(|key| !key.as_str().starts_with("ssh-dss"));
         let Some((key, user)) = key.zip(default_user(vm).or(user)) else { return Ok(None) };
-        let known = Command::new("ssh-keygen").args(["-F", &host_key_alias(vm)]).output().await;
-        if known.is_ok_and(|output| output.status.success()) {
+        if run(command("ssh-keygen").args(["-F", &host_key_alias(vm)]), Deadline::After(PROBE_TIMEOUT))
+            .await
+            .is_ok()
+        {
             return Ok(None);
         }
         let write = || NamedTempFile::new().and_then(|mut file| writeln!(file, "{key}").map(|()| file));
@@ -55,15 +56,12 @@ impl KeyProbe {
     /// Does the server refuse the key? Any other trouble is left for the login to report.
     pub(super) async fn is_refused(&self, route: Route, format: Format) -> Result<bool, Failure> {
         let probe = async |options: Vec<String>| {
-            let mut ssh = Command::new("ssh");
+            let mut ssh = command("ssh");
             ssh.args(OPTIONS).args(options).arg("-i").arg(self.public_key.path());
-            ssh.args(["-l", &self.user, "guest"]).stdin(Stdio::null()).kill_on_drop(true);
-            let Ok(output) = tokio::time::timeout(PROBE_TIMEOUT, ssh.output()).await else {
-                return Ok(false);
-            };
-            let log =
-                String::from_utf8_lossy(&output.map_err(Failure::io(STARTING_SSH))?.stderr).into_owned();
-            Ok(log.contains("Offering public key") && !log.contains("Server accepts key"))
+            ssh.args(["-l", &self.user, "guest"]);
+            let cause = run(&mut ssh, Deadline::After(PROBE_TIMEOUT)).await.err().map(|error| error.cause);
+            let Some(Cause::Failed { stderr, .. }) = cause else { return Ok(false) };
+            Ok(stderr.contains("Offering public key") && !stderr.contains("Server accepts key"))
         };
         route.serve(format, PROBE_TIMEOUT, probe).await
     }

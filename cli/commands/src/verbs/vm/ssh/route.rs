@@ -1,15 +1,14 @@
 //! The two routes to a guest's SSH server: a tunnel through the controllers, or this machine's own network.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::process::Stdio;
 use std::time::Duration;
 
 use dunlin_model::{ErrorCode, Fault};
+use dunlin_program::{Cause, Deadline, command, run};
 use dunlin_proto::OrFault as _;
 use dunlin_proto::v1::ConsoleMode;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::STARTING_SSH;
@@ -21,6 +20,8 @@ use crate::verbs::vm::{console, display};
 
 /// How long a connection, and then the server's banner, may take. A silent server may be waiting for the client's, so it is left to ssh.
 const BANNER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long ssh may take to read its configuration, which can run commands and look up names.
+const CONFIGURATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Most text before the banner, such as sshd's reason for closing the connection, bytes.
 const PREAMBLE_BYTES_MAX: usize = 8 << 10;
 
@@ -138,9 +139,12 @@ pub(super) async fn probe_server(server: SocketAddr) -> Result<(), Failure> {
 
 /// The port to which ssh would connect, by its configuration and `arguments`. None if it would go through a proxy.
 pub(super) async fn direct_port(vm: &str, arguments: &[String]) -> Result<Option<u16>, Failure> {
-    let mut ssh = Command::new("ssh");
-    let output = ssh.args(["-G", vm]).args(arguments).stdin(Stdio::null()).output().await;
-    Ok(port_in(&String::from_utf8_lossy(&output.map_err(Failure::io(STARTING_SSH))?.stdout)))
+    match run(command("ssh").args(["-G", vm]).args(arguments), Deadline::After(CONFIGURATION_TIMEOUT)).await {
+        Ok(stdout) => Ok(port_in(&String::from_utf8_lossy(&stdout))),
+        // The login reports what is wrong with the arguments.
+        Err(error) if matches!(error.cause, Cause::Failed { .. }) => Ok(None),
+        Err(error) => Err(Failure::io(STARTING_SSH)(error.into())),
+    }
 }
 
 fn port_in(configuration: &str) -> Option<u16> {
