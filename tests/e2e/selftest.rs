@@ -176,7 +176,7 @@ mod long {
     /// Another VM keeps its protection throughout. The second drill gives way to a VM that needs the host.
     #[test]
     fn real_qemu_the_drill_restarts_a_guest() -> anyhow::Result<()> {
-        let (fleet, drill) = (start(1, 3, "qemu")?, ["host-3", "--pool", "nas", "--drill", "host-3"]);
+        let fleet = start(1, 3, "qemu")?;
         fleet.line("pool set nas --trust-locks on")?;
         fleet.line("host cordon host-3")?;
         fleet.line("vm create other --mem-mib 32 --disk size=8,pool=nas --ha --start --wait")?;
@@ -189,16 +189,84 @@ mod long {
         );
         fleet.line("ha resume")?;
         shows(&fleet, "ha forecast -o yaml", |forecast| forecast.contains("bound_s"))?;
-        let (pid, report) = (fleet.vm("other")?.status.pid, selftest(&fleet, &drill)?);
+        let (pid, report) = (fleet.vm("other")?.status.pid, selftest(&fleet, &DRILL)?);
         let last = report.steps.last().context("no step")?;
         ensure!(report.has_passed() && last.message.starts_with("restarted on"), "{last:?}");
         assert_eq!(fleet.vm("other")?.status.pid, pid);
 
-        let child = spawn(&fleet, &drill)?;
-        shows(&fleet, "host list", |hosts| hosts.contains("Down"))?;
+        let child = spawn_drill(&fleet)?;
         fleet.line("vm create next --mem-mib 32 --host host-3 --disk size=8,pool=nas --start --wait")?;
         let output = stdout(child)?;
         ensure!(output.contains("broken off, since VM next waits for a host"), "{output}");
+        nothing_is_left(&fleet)
+    }
+
+    const DRILL: [&str; 5] = ["host-3", "--pool", "nas", "--drill", "host-3"];
+
+    /// Returns once the drill has cut its host off.
+    fn spawn_drill(fleet: &Fleet) -> anyhow::Result<std::process::Child> {
+        fleet.line("pool set nas --trust-locks on")?;
+        let child = spawn(fleet, &DRILL)?;
+        shows(fleet, "host list", |hosts| hosts.contains("Down"))?;
+        Ok(child)
+    }
+
+    #[test]
+    fn real_qemu_the_drill_gives_way_to_a_real_failure() -> anyhow::Result<()> {
+        let fleet = start(1, 3, "qemu")?;
+        let child = spawn_drill(&fleet)?;
+        fleet.agent("host-1")?.kill()?;
+        shows(&fleet, "host list", |hosts| {
+            hosts.lines().any(|host| host.starts_with("host-3") && host.contains("Up"))
+        })?;
+        fleet.up()?;
+        let output = stdout(child)?;
+        ensure!(output.contains("broken off, since host host-1 has failed"), "{output}");
+        nothing_is_left(&fleet)
+    }
+
+    #[test]
+    fn real_qemu_a_new_leader_repeats_the_drill() -> anyhow::Result<()> {
+        let fleet = start(3, 3, "qemu")?;
+        let child = spawn_drill(&fleet)?;
+        fleet.controller(fleet.leader()?)?.kill()?;
+        let output = stdout(child)?;
+        ensure!(output.contains("restarted on"), "{output}");
+        ensure!(!fleet.line("host list")?.contains("Down"));
+        nothing_is_left(&fleet)
+    }
+
+    #[test]
+    fn real_qemu_no_host_is_cut_off_for_a_guest_that_would_not_restart() -> anyhow::Result<()> {
+        let fleet = start(1, 3, "qemu")?;
+        fleet.line("pool set nas --trust-locks on")?;
+        let child = spawn(&fleet, &DRILL)?;
+        for host in ["host-1", "host-2"] {
+            fleet.line(&format!("host cordon {host}"))?;
+        }
+        let output = stdout(child)?;
+        ensure!(output.contains("the guest would not restart"), "{output}");
+        ensure!(!fleet.line("event list")?.contains("HostDown"));
+        nothing_is_left(&fleet)
+    }
+
+    #[test]
+    fn real_qemu_a_restored_cluster_deletes_the_guests() -> anyhow::Result<()> {
+        let fleet = start(1, 1, "qemu")?;
+        let (mut child, controller) = (spawn(&fleet, &[])?, fleet.controller(1)?);
+        let value = |flag| controller.words.iter().skip_while(|word| *word != flag).nth(1).context(flag);
+        controller.kill()?;
+        child.kill()?;
+        child.wait()?;
+        fleet.ok(&[
+            "restore",
+            "--in-place",
+            "--member",
+            value("--member")?,
+            "--data-dir",
+            value("--data-dir")?,
+        ])?;
+        fleet.up()?;
         nothing_is_left(&fleet)
     }
 

@@ -251,7 +251,7 @@ impl<'a> Look<'a> {
         let Ok(selector) = LabelSelector::parse(&schedule.plan.vms) else { return status };
         status.selects_nothing = state.selects_no_vm(schedule.plan);
         let mut before = std::mem::take(&mut status.skipped);
-        for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(vm)) {
+        for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(state, vm)) {
             let (name, made) = (&vm.metadata.name, schedule.recent_backups(state, vm));
             let skipped = match self.look_at(schedule, vm, &made) {
                 Standing::Served => None,
@@ -389,7 +389,7 @@ impl<'a> Look<'a> {
         let Some((pool, vm)) = self.state.pool(pool).zip(self.state.vm(vm)) else { return };
         let wanted = schedule.map_or(DEFAULT_SCHEDULE, Name::as_str);
         let Some((name, plan)) = pool.spec.plans().find(|(name, _)| name.as_str() == wanted) else { return };
-        if has_data(vm)
+        if has_data(self.state, vm)
             && LabelSelector::parse(&plan.vms).is_ok_and(|selector| selector.matches(&vm.metadata.labels))
         {
             let schedule = Schedule::of(pool, &name, plan, self.now);
@@ -407,11 +407,12 @@ fn missed_turn(schedule: &Schedule<'_>, made: &[&Backup]) -> Option<String> {
 }
 
 /// Has the VM data that could be lost? Whether they can be backed up shows when that is tried.
-fn has_data(vm: &Vm) -> bool {
+fn has_data(state: &State, vm: &Vm) -> bool {
     let has_run = vm.status.incarnation > Incarnation::default() || !vm.status.is_new();
     let is_given =
         |disk: &Disk| matches!(disk.source, DiskSource::Volume(_) | DiskSource::Path(_) | DiskSource::Url(_));
     vm.status.phase != VmPhase::Deleting
+        && state.selftest_of(vm).is_none()
         && vm.spec.disks.iter().any(|disk| !disk.read_only && (has_run || is_given(disk)))
 }
 

@@ -43,7 +43,11 @@ fn confirm_off(draft: &mut Draft, mut host: Host) -> Result<String, Rejected> {
     }
     if lease.confirmed_off {
         lease.silent_since.get_or_insert(draft.now());
-        draft.event(EventLevel::Warning, "LeaseRevoked", &host, "an admin has insisted that it is off");
+        let why = match draft.state.is_drilled(&host) {
+            true => "for the drill of a self-test",
+            false => "an admin has insisted that it is off",
+        };
+        draft.event(EventLevel::Warning, "LeaseRevoked", &host, why);
         draft.put(host);
         return Ok("its lease is revoked, and its VMs are taken from it when that has run out".to_owned());
     }

@@ -154,7 +154,7 @@ pub(in super::super) async fn clean_up(steps: &Steps) -> Result<(), Fault> {
         steps.report(99, &message).await;
         return Err(Fault::new(ErrorCode::Unavailable, message));
     }
-    // A schedule may have made a backup meanwhile.
+    // A schedule makes backups of guests that a restore of the cluster has left without their task.
     delete_guests(steps).await?;
     let (view, tail) = (steps.node.replica.read(), steps.tail());
     let images = view.images().filter(|image| {
