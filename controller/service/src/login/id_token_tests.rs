@@ -68,6 +68,20 @@ const EXPECTED: Expected<'_> = Expected {
     now: Timestamp(1_100_000),
 };
 
+/// As Entra ID sends it for a user who has over 200 groups.
+#[test]
+fn groups_that_are_only_referred_to_are_noticed() {
+    let issuer = Issuer::new();
+    let keys = Keys::read(issuer.keys().to_string().as_bytes()).unwrap();
+    let mut referring = claims();
+    referring["_claim_names"] = json!({"groups": "src1"});
+    let is_distributed = |claims: &Value| {
+        let token = issuer.token(&json!({"alg": "RS256"}), claims);
+        verify(&token, &keys, &EXPECTED).unwrap().is_distributed("groups")
+    };
+    assert!(is_distributed(&referring) && !is_distributed(&claims()));
+}
+
 /// Tokens signed with either algorithm are accepted. Those that were altered, that belong to another key, provider, client, login or time,
 /// or that are not signed by a published key with its algorithm, are refused, each for its reason.
 #[test]
