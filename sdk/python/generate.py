@@ -23,7 +23,7 @@ GENERATOR_CONFIG = {
 FRAGMENTS = "ansible_collections/dunlin/cluster/plugins/doc_fragments/specs.py"
 # The kinds that have a module, with the fields of their specs that the module or the cluster sets.
 NO_OPTIONS = {
-    "Vm": {"project", "power", "next", "addresses", "ignored", "boot_once", "uefi_reset", "tpm_reset"},
+    "Vm": {"project", "power", "next", "addresses", "ignored", "boot_once", "uefi_reset", "tpm_reset", "enrol_keys"},
     "Snapshot": {"vm", "vm_name"},
     "Backup": {"vm_name", "schedule", "utc_offset_min"},
     "Image": {"project", "source", "sha256", "size_bytes", "cloned_from"},

@@ -29,7 +29,16 @@ const PLAIN: Traits = Traits { hidden: &[], assigned: &["project"], fixed: &["na
 const fn traits(kind: Kind) -> Traits {
     match kind {
         Kind::Vm => Traits {
-            hidden: &["next", "addresses", "ignored", "boot_once", "uefi_reset", "tpm_reset", "last_ip"],
+            hidden: &[
+                "next",
+                "addresses",
+                "ignored",
+                "boot_once",
+                "uefi_reset",
+                "tpm_reset",
+                "enrol_keys",
+                "last_ip",
+            ],
             assigned: &["project", "arch", "nic.mac"],
             fixed: &[],
             kept: &["power", "machine", "uuid", "xml_metadata"],

@@ -142,7 +142,7 @@ pub(super) fn flash(dir: &RunDir, launch: &Launch) -> Result<Option<(PathBuf, Pa
     }
     if boots {
         let keyed = find(launch.spec.arch(), MachineType::Q35, true).ok().map(|secure| secure.template);
-        firmware_changes::follow_secure_boot(uefi, &vars, &firmware.template, keyed.as_deref())
+        firmware_changes::follow_secure_boot(&launch.spec, &vars, &firmware.template, keyed.as_deref())
             .map_err(failed)?;
     }
     if uefi.secure_boot && boots && !has_keys(&vars).map_err(failed)? {

@@ -1,4 +1,4 @@
-//! Before a VM boots, makes its firmware state follow its spec: resets what was to be reset, and switches secure boot on or off.
+//! Before a VM boots, makes its firmware state follow its spec: resets what was to be reset, and switches secure boot on or off, and enrols keys.
 //!
 //! The state itself notes what it has followed, so that goes wherever the state goes, and a reset happens once. What is replaced stays
 //! beside it as `NAME.old`.
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use dunlin_appliance::uefi::{Settings, Variables};
 use dunlin_model::Timestamp;
-use dunlin_model::vm::{Uefi, VmSpec};
+use dunlin_model::vm::VmSpec;
 
 use super::{firmware_state, secure_boot_keys};
 use crate::hypervisor::{Launch, LaunchMode};
@@ -36,12 +36,14 @@ pub(super) fn reset_variables(spec: &VmSpec, file: &Path) -> io::Result<()> {
 
 /// Adds or removes the keys of secure boot. `template`: the first variables of this firmware, and `keyed` those with the host's keys.
 pub(super) fn follow_secure_boot(
-    uefi: &Uefi,
+    spec: &VmSpec,
     file: &Path,
     template: &Path,
     keyed: Option<&Path>,
 ) -> io::Result<()> {
-    let Some(mut variables) = Variables::read(&fs::read(file)?) else { return Ok(()) };
+    let (Some(uefi), Some(mut variables)) = (&spec.uefi, Variables::read(&fs::read(file)?)) else {
+        return Ok(());
+    };
     let (before, followed) = (variables.clone(), variables.settings());
     let host_keys = || {
         io::Result::Ok(
@@ -65,6 +67,9 @@ pub(super) fn follow_secure_boot(
             variables.take_keys(&Variables::default());
         }
         _ => {}
+    }
+    if spec.enrol_keys {
+        variables.trust_like(&host_keys()?);
     }
     variables.note_settings(Settings { secure_boot: uefi.secure_boot, ..followed });
     if variables == before {
@@ -92,7 +97,7 @@ pub(super) fn reset_tpm(dir: &RunDir, launch: &Launch) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use dunlin_model::vm::{Arch, MachineType};
+    use dunlin_model::vm::{Arch, MachineType, Uefi};
 
     use super::super::firmware;
     use super::*;
@@ -108,8 +113,8 @@ mod tests {
         installed.boot_from(r"\EFI\debian\grubx64.efi");
         fs::write(&file, installed.added_to(&fs::read(&plain).unwrap()).unwrap()).unwrap();
         for (secure_boot, template) in [(true, &keyed), (false, &plain)] {
-            follow_secure_boot(&Uefi { secure_boot, ..Uefi::default() }, &file, template, Some(&keyed))
-                .unwrap();
+            let spec = VmSpec { uefi: Some(Uefi { secure_boot, ..Uefi::default() }), ..VmSpec::new(64) };
+            follow_secure_boot(&spec, &file, template, Some(&keyed)).unwrap();
             let now = Variables::read(&fs::read(&file).unwrap()).unwrap();
             assert_eq!(
                 (now.platform_key().is_some(), now.entries_for_copy()),

@@ -36,9 +36,9 @@ fn with_certificates(template: Vec<u8>, folders: &[&Path]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use dunlin_model::vm::{Arch, MachineType};
+    use dunlin_model::vm::{Arch, MachineType, Uefi, VmSpec};
 
-    use super::super::firmware;
+    use super::super::{firmware, firmware_changes};
     use super::*;
 
     /// With the firmware of this host, and certificates that only have the right names.
@@ -67,5 +67,17 @@ mod tests {
         assert!(AUTHORITIES.iter().all(|authority| variables.trusts(authority)));
         assert!(with_certificates(completed.clone(), &[folder.path()]) == completed);
         assert!(with_certificates(template(false), &[folder.path()]) == template(false));
+
+        let [own, of_host] = ["own.fd", "host.fd"].map(|name| folder.path().join(name));
+        fs::write(&own, template(true)).unwrap();
+        fs::write(&of_host, completed).unwrap();
+        for enrol_keys in [false, true] {
+            let uefi = Some(Uefi { secure_boot: true, ..Uefi::default() });
+            let spec = VmSpec { uefi, enrol_keys, ..VmSpec::new(64) };
+            firmware_changes::follow_secure_boot(&spec, &own, &own, Some(&of_host)).unwrap();
+            let now = Variables::read(&fs::read(&own).unwrap()).unwrap();
+            assert_eq!(AUTHORITIES.map(|authority| now.trusts(&authority)), [enrol_keys; 3]);
+            assert_eq!(now.platform_key(), variables.platform_key());
+        }
     }
 }

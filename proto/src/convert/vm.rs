@@ -65,6 +65,7 @@ records!(VmSpec {
     boot_once,
     uefi_reset as uefi_reset_ms,
     tpm_reset as tpm_reset_ms,
+    enrol_keys,
 });
 
 records!(CloudInit { user_data, network_config, user, ssh_keys });

@@ -73,6 +73,7 @@ pub(super) fn vm_spec() -> BoxedStrategy<VmSpec> {
                 (spec.hotplug.max_cpus, spec.hotplug.max_mem_mib) = (io_threads, u64::from(io_threads) << 10);
             }
             spec.uefi_reset = spec.uefi.as_ref().map(|_| dunlin_model::Timestamp(io_threads.into()));
+            spec.enrol_keys = spec.has_secure_boot();
             spec.tpm_reset = spec.tpm.then_some(dunlin_model::Timestamp(7));
             spec.boot_once = spec
                 .cdroms

@@ -135,6 +135,7 @@ mod long {
         let create = "vm create web --mem-mib 256 --disk image=boot,bus=sata --uefi --tpm --start --wait";
         leads_to(&fleet, create, "web", "starting Boot0001")?;
         restart("vm set web --next --secure-boot", "Access Denied")?;
+        restart("vm enrol-keys web", "Access Denied")?;
         restart("vm set web --next --no-secure-boot", "starting Boot0001")?;
 
         let set_aside =

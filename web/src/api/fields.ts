@@ -59,4 +59,5 @@ export const FIELD_CLASSES: Record<keyof VmSpec, "policy" | "identity" | "live" 
   boot_once: "next_start",
   uefi_reset: "next_start",
   tpm_reset: "next_start",
+  enrol_keys: "next_start",
 };

@@ -108,6 +108,12 @@ pub enum VmVerb {
     Reset(VmEndChoice),
     /// Discard a VM's UEFI variables or the data of its TPM at its next start
     ResetFirmware(ResetFirmwareArgs),
+    /// Add Microsoft's secure boot keys of 2023 to those of a VM, at its next start
+    #[command(alias = "enroll-keys")]
+    EnrolKeys {
+        /// Name of the VM
+        name: String,
+    },
     /// Pause a VM: stop its vCPUs and keep its memory
     Pause(VmChoice),
     /// Resume a paused VM
@@ -284,6 +290,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
             act(session, &vms.find(session, "reset", runs).await?, &Act::Reset, RUNNING).await
         }
         VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
+        VmVerb::EnrolKeys { name } => next_start::enrol_keys(session, &name).await,
         VmVerb::ResetFirmware(args) => next_start::reset_firmware(session, &args).await,
         VmVerb::Set(args) => set::run(session, &args).await,
         VmVerb::Rename(args) => rename::run(session, args).await,

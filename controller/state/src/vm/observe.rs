@@ -3,6 +3,7 @@
 use dunlin_model::decision::Decision;
 use dunlin_model::event::EventLevel;
 use dunlin_model::host::{Host, HostPhase};
+use dunlin_model::host_gap::Gap;
 use dunlin_model::migration::MigrationPhase;
 use dunlin_model::vm::{Adoption, Built, Halt, HaltCause, Halted, Power, RestartPolicy, Vm, VmPhase, VmSpec};
 use dunlin_model::{ErrorCode, Generation, HostId, Incarnation, Level, VmId};
@@ -16,7 +17,7 @@ use crate::disks::{firmware, made, untie, volume};
 use crate::draft::Draft;
 use crate::names::volume_names;
 use crate::reserve::{check_room, held};
-use crate::{Rejected, rules};
+use crate::{Rejected, State, rules};
 
 pub(crate) fn bind(
     draft: &mut Draft,
@@ -281,6 +282,17 @@ pub(crate) fn firmware_copied(draft: &mut Draft, copied: &FirmwareCopied) -> Res
     Ok(())
 }
 
+/// A request for keys stays if the host had none to enrol.
+fn clear_boot_requests(state: &State, vm: &mut Vm) {
+    let host = vm.status.host.and_then(|host| state.host(host));
+    let driver = host.and_then(|host| host.status.capabilities.driver(vm.spec.driver));
+    let lacks_keys = driver.is_some_and(|driver| driver.gaps.contains(Gap::SecureBoot2023.as_str()));
+    let enrol_keys = vm.spec.enrol_keys && vm.spec.has_secure_boot() && lacks_keys;
+    vm.status.firmware_reset = vm.status.firmware_reset.max(vm.spec.uefi_reset).max(vm.spec.tpm_reset);
+    vm.spec = VmSpec { enrol_keys, ..VmSpec::clone(&vm.spec).without_boot_requests() }.into();
+    vm.metadata.generation = vm.metadata.generation.next();
+}
+
 fn runs(
     draft: &mut Draft,
     vm: &mut Vm,
@@ -300,9 +312,7 @@ fn runs(
     vm.status.copy_of = None;
     vm.status.earlier_boot_disk = None;
     if before == VmPhase::Starting && vm.spec.has_boot_requests() {
-        vm.status.firmware_reset = vm.status.firmware_reset.max(vm.spec.uefi_reset).max(vm.spec.tpm_reset);
-        vm.spec = VmSpec::clone(&vm.spec).without_boot_requests().into();
-        vm.metadata.generation = vm.metadata.generation.next();
+        clear_boot_requests(draft.state, vm);
     }
     firmware::forget_copies(vm);
     keep_disks_here(vm);

@@ -98,12 +98,14 @@ pub(super) fn admit_next(state: &State, subject: Subject<'_>, spec: &mut VmSpec)
     Ok(())
 }
 
-/// A document may be applied at any later time, so it neither requests nor cancels a reset of the firmware.
+/// A document may be applied at any later time, so it neither requests nor cancels a reset of the firmware or new keys.
 fn keep_resets(stored: &VmSpec, spec: &mut VmSpec) {
     let pending = stored.next.as_deref().unwrap_or(stored);
-    (spec.uefi_reset, spec.tpm_reset) = (stored.uefi_reset, stored.tpm_reset);
+    (spec.uefi_reset, spec.tpm_reset, spec.enrol_keys) =
+        (stored.uefi_reset, stored.tpm_reset, stored.enrol_keys);
     if let Some(next) = &mut spec.next {
-        (next.uefi_reset, next.tpm_reset) = (pending.uefi_reset, pending.tpm_reset);
+        (next.uefi_reset, next.tpm_reset, next.enrol_keys) =
+            (pending.uefi_reset, pending.tpm_reset, pending.enrol_keys);
     }
 }
 

@@ -50,6 +50,14 @@ impl Variables {
         self.data(authority.variable.0, authority.variable.1).is_some_and(|list| authority.is_in(list))
     }
 
+    /// Adds those of Microsoft's authorities of 2023 that `other` has, and changes no other key.
+    pub fn trust_like(&mut self, other: &Self) {
+        for authority in &AUTHORITIES {
+            let lists = other.data(authority.variable.0, authority.variable.1).unwrap_or_default();
+            signatures(lists).into_iter().for_each(|certificate| self.trust(authority, certificate));
+        }
+    }
+
     /// Adds its certificate, from a file in PEM or DER. Does nothing without keys, or if the file has another certificate.
     pub fn trust(&mut self, authority: &Authority, file: &[u8]) {
         let certificate = from_pem(file).unwrap_or_else(|| file.to_vec());
@@ -68,6 +76,23 @@ impl Variables {
             [&X509.to_bytes_le()[..], sizes.as_flattened(), &MICROSOFT.to_bytes_le(), &certificate].concat(),
         );
     }
+}
+
+/// The data of all entries in a series of lists, up to the first list that is damaged.
+fn signatures(mut lists: &[u8]) -> Vec<&[u8]> {
+    fn first_list(lists: &[u8]) -> Option<(impl Iterator<Item = &[u8]>, &[u8])> {
+        let size = |at: usize| Some(u32::from_le_bytes(*lists.get(at..)?.first_chunk()?) as usize);
+        let (list, rest) = lists.split_at_checked(size(16)?)?;
+        let entries = list.get(LIST_HEADER_BYTES as usize..)?.get(size(20)?..)?;
+        let entry_bytes = size(24).filter(|bytes| *bytes > size_of::<Uuid>())?;
+        Some((entries.chunks_exact(entry_bytes).map(|entry| &entry[size_of::<Uuid>()..]), rest))
+    }
+    let mut all = Vec::new();
+    while let Some((entries, rest)) = first_list(lists) {
+        all.extend(entries);
+        lists = rest;
+    }
+    all
 }
 
 fn from_pem(file: &[u8]) -> Option<Vec<u8>> {

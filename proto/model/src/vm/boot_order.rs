@@ -20,13 +20,13 @@ impl VmSpec {
     /// The same without what is requested for one start only. Old data must never meet such a request.
     #[must_use]
     pub fn without_boot_requests(self) -> Self {
-        Self { boot_once: None, uefi_reset: None, tpm_reset: None, ..self }
+        Self { boot_once: None, uefi_reset: None, tpm_reset: None, enrol_keys: false, ..self }
     }
 
     /// Is anything requested for one start only?
     #[must_use]
     pub const fn has_boot_requests(&self) -> bool {
-        self.boot_once.is_some() || self.uefi_reset.is_some() || self.tpm_reset.is_some()
+        self.boot_once.is_some() || self.uefi_reset.is_some() || self.tpm_reset.is_some() || self.enrol_keys
     }
 
     pub(super) fn validate_boot_once(&self) -> Result<(), Invalid> {

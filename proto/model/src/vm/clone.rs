@@ -107,6 +107,7 @@ impl VmSpec {
             boot_once: None,
             uefi_reset: None,
             tpm_reset: None,
+            enrol_keys: false,
             ..self.clone()
         };
         if let Some(project) = &asked.project {

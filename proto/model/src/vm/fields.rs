@@ -167,6 +167,7 @@ table! { VmSpec, |_| VmSpec::new(0);
     guest_agent:    NextStart, GUEST_AGENT,       none;
     uefi:           NextStart, MACHINE,           none;
     uefi_reset:     NextStart, BOOT_REQUESTS,     none;
+    enrol_keys:     NextStart, BOOT_REQUESTS,     none;
     tpm:            NextStart, MACHINE,           none;
     tpm_reset:      NextStart, BOOT_REQUESTS,     none;
     os:             NextStart, MORE_DEVICES,      none;

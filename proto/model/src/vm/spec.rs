@@ -206,6 +206,9 @@ pub struct VmSpec {
     /// The same for the data of the TPM, with all keys in it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tpm_reset: Option<Timestamp>,
+    /// A request to add Microsoft's authorities of 2023 to the keys for secure boot. Cleared when the VM has started on a host that has them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enrol_keys: bool,
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref)] // serde asks for a reference
@@ -282,6 +285,7 @@ impl VmSpec {
             boot_once: None,
             uefi_reset: None,
             tpm_reset: None,
+            enrol_keys: false,
         }
     }
 

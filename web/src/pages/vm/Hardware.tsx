@@ -19,6 +19,7 @@ import { EditMachine } from "./EditMachine";
 import { EditHostHardware } from "./HostHardware";
 import { Nics } from "./Nics";
 import { firmwareText, labelOf, runningSpec } from "./pending";
+import { EnrolKeys } from "./EnrolKeys";
 import { ResetFirmware } from "./ResetFirmware";
 
 const BUILT_IN = ["vnc", "guest_agent", "tpm", "watchdog", "rng", "generation_id"] as const;
@@ -94,6 +95,11 @@ export function Hardware({ vm }: { vm: Vm }): ReactNode {
       {(vm.spec.uefi || vm.spec.tpm) && (
         <EditButton vm={vm} form={ResetFirmware}>
           Reset firmware
+        </EditButton>
+      )}
+      {vm.spec.uefi?.secure_boot && (
+        <EditButton vm={vm} form={EnrolKeys}>
+          Enrol keys
         </EditButton>
       )}
       <EditButton vm={vm} form={EditFirmware} what="firmware and devices" />

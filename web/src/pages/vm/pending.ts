@@ -30,6 +30,7 @@ const LABELS: Partial<Record<SpecField, string>> = {
   boot_once: "Boot once",
   uefi_reset: "Reset of the UEFI variables",
   tpm_reset: "Reset of the TPM",
+  enrol_keys: "Secure boot keys of 2023",
   vnc: "Display",
   uefi: "Firmware",
   tpm: "TPM",

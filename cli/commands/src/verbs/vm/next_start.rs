@@ -1,4 +1,4 @@
-//! Requests that apply to the next start of a VM only: `vm set --boot-once` and `vm reset-firmware`.
+//! Requests that apply to the next start of a VM only: `vm set --boot-once`, `vm reset-firmware` and `vm enrol-keys`.
 
 use clap::{ArgGroup, Args};
 use dunlin_model::vm::{Vm, VmSpec};
@@ -41,6 +41,20 @@ pub(super) async fn reset_firmware(session: &Session, args: &ResetFirmwareArgs) 
     output::done(
         session.format,
         "gets new firmware state at its next start; `vm set --no-next` cancels that",
+        &vm,
+    )
+}
+
+pub(super) async fn enrol_keys(session: &Session, name: &str) -> Result<(), Failure> {
+    let vm = vms::fetch(session, name).await?;
+    if !vm.spec.at_next_start().has_secure_boot() {
+        let problem = format!("vm {name} has no secure boot");
+        return Err(Invalid::new("NAME", problem, "a VM that was given --secure-boot").into());
+    }
+    let vm = request(session, &vm.metadata.uid.to_string(), |spec| spec.enrol_keys = true).await?;
+    output::done(
+        session.format,
+        "gets the keys of 2023 at its next start; suspend BitLocker before that",
         &vm,
     )
 }

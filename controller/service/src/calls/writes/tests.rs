@@ -10,6 +10,7 @@ mod actions;
 mod cases;
 mod dice;
 mod edits;
+mod gaps;
 mod hosts;
 mod names;
 mod oracles;

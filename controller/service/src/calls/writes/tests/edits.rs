@@ -146,8 +146,9 @@ fn change_policy(dice: &mut Dice, spec: &mut VmSpec) {
 }
 
 fn request_boot(dice: &mut Dice, spec: &mut VmSpec) {
-    match dice.one_in(2) {
-        true => spec.boot_once = Some(name("cd0")),
-        false => spec.uefi_reset = Some(Timestamp(spec.uefi_reset.unwrap_or_default().0 + 1)),
+    match dice.pick(&[0, 1, 2]) {
+        0 => spec.boot_once = Some(name("cd0")),
+        1 => spec.enrol_keys = true,
+        _ => spec.uefi_reset = Some(Timestamp(spec.uefi_reset.unwrap_or_default().0 + 1)),
     }
 }

@@ -33,7 +33,8 @@ const OWNED: [Kind; 12] = [
 /// Some settings that refer to nothing.
 const PLAIN: [&str; 5] = ["mem_mib", "cpus", "rng", "uefi", "title"];
 /// Settings that the cluster keeps up by itself.
-const DERIVED: [&str; 6] = ["power", "addresses", "boot_once", "uefi_reset", "last_ip", "shareable"];
+const DERIVED: [&str; 7] =
+    ["power", "addresses", "boot_once", "uefi_reset", "enrol_keys", "last_ip", "shareable"];
 
 const OF_VOLUMES: [&str; 5] = ["source", "pool", "size_mib", "format", "sector_bytes"];
 
