@@ -28,11 +28,11 @@ const LIST_MAX: Duration = Duration::from_secs(60);
 /// Pause before a driver is tried again that could not list its guests.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
 
-/// Pause before a driver that could run no guest is probed again.
-const PROBE_INTERVAL: Duration = Duration::from_secs(60);
+/// First pause before a driver that could run no guest is probed again. It doubles.
+const PROBE_INTERVAL_MIN: Duration = Duration::from_secs(2);
 
-/// Most probes of such a driver. One that fails them all is missing or broken, not slow.
-const PROBES_MAX: u32 = 10;
+/// Longest pause. Until the hypervisor is repaired and probed, its running guests can be neither shut down nor migrated.
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// How long the agent waits for its drivers to be probed before its first report. A probe really runs a vCPU, which takes seconds; drivers
 /// that take longer are reported later.
@@ -92,16 +92,18 @@ async fn tend(host: Arc<Host>, driver: Arc<dyn Hypervisor>) {
     }
 }
 
-/// Probes again while no accelerator works, because a probe can time out on a host that is busy, as after its boot.
+/// Probes again while no accelerator works, because a probe can time out on a host that is busy, or fail in the middle of an update.
 async fn probe(host: &Host, driver: &dyn Hypervisor) {
-    for _ in 0..PROBES_MAX {
+    let mut pause = PROBE_INTERVAL_MIN;
+    loop {
         let probed = driver.probe().await;
         let is_usable = probed.accels.iter().any(|accel| accel.usable);
         host.probed(probed);
         if is_usable {
             return;
         }
-        host.environment.timer.sleep(PROBE_INTERVAL).await;
+        host.environment.timer.sleep(pause).await;
+        pause = (2 * pause).min(PROBE_INTERVAL_MAX);
     }
 }
 
@@ -145,6 +147,9 @@ impl Host {
     }
 
     fn probed(&self, probed: DriverCapabilities) {
+        if self.probes.borrow().get(&probed.name) == Some(&probed) {
+            return;
+        }
         tracing::info!(driver = %probed.name, version = probed.version, away = probed.away, "a driver was tested");
         self.probes.send_modify(|probes| drop(probes.insert(probed.name, probed)));
     }

@@ -65,56 +65,58 @@ const COMMANDS: &[(DriverPower, &[&str])] = &[
 
 /// Probes everything. What does not work is reported, never returned as an error.
 pub(super) async fn probe(site: &Site) -> DriverCapabilities {
-    let (offers, kvm, support, emulators) =
-        tokio::join!(offers(site), findings::kvm(site), confinement::support(site), emulator::all(site));
+    // Before the rest, which is kept: what a broken QEMU shows would outlast its repair.
+    let offers = match offers(site).await {
+        Ok(offers) => offers,
+        Err(why) => {
+            let evidence = format!("{} does not answer: {why}", site.config.binary.display());
+            let accels = [Accel::Kvm, Accel::Tcg].map(|accel| AccelProbe {
+                accel,
+                usable: false,
+                evidence: evidence.clone(),
+            });
+            return DriverCapabilities {
+                name: DriverName::Qemu,
+                accels: accels.into(),
+                ..Default::default()
+            };
+        }
+    };
+    let (kvm, support, emulators) =
+        tokio::join!(findings::kvm(site), confinement::support(site), emulator::all(site));
     let tcg = match support.boot.clone().filter(|boot| boot.accel == Accel::Tcg) {
         Some(boot) => boot,
         None => boots(site, Accel::Tcg).await,
     };
     let mut found =
         DriverCapabilities { name: DriverName::Qemu, accels: vec![kvm, tcg], ..Default::default() };
-    match offers {
-        Ok(offers) => {
-            found.version = offers.version;
-            found.machines = offers.machines;
-            found.cpu_features.clone_from(&offers.hardware.cpu_features);
-            // An error means that the hardware is known from an earlier call.
-            let _ = findings::of(site).await.hardware.set(offers.hardware.clone());
-            found.fallbacks.clone_from(&fast_path::of(site).await.fallbacks);
-            if !offers.hardware.exports_from_threads {
-                found.fallbacks.push(format!(
-                    "no I/O thread for SCSI disks (it needs QEMU {EXPORTS_FROM_THREADS_FROM})"
-                ));
-            }
-            found.cpu_models = offers.cpu_models;
-            found.powers = offers.powers;
-            found.gaps = offers.gaps;
-            found.emulators = emulators.iter().map(|emulator| emulator.report.clone()).collect();
-            found.cpu_tune_problem.clone_from(&support.cpu_tune_problem);
-            found.unconfined = support.gaps.join("; ");
-            // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
-            let tpm = super::tpm_probe::try_tpm(&site.config.dir, support).await;
-            if let Some(error) = tpm.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-                tracing::warn!(%error, "swtpm does not work");
-                found.gaps.insert(dunlin_model::host_gap::Gap::Swtpm.as_str().to_owned());
-            }
-            for (works, power) in
-                [(runs("qemu-img").await, DriverPower::Snapshot), (tpm.is_ok(), DriverPower::Tpm)]
-            {
-                if !works {
-                    found.powers.remove(&power);
-                    found
-                        .emulators
-                        .iter_mut()
-                        .for_each(|emulator| emulator.powers.retain(|has| *has != power));
-                }
-            }
-        }
-        Err(why) => {
-            for accel in &mut found.accels {
-                accel.usable = false;
-                accel.evidence = format!("{} does not answer: {why}", site.config.binary.display());
-            }
+    found.version = offers.version;
+    found.machines = offers.machines;
+    found.cpu_features.clone_from(&offers.hardware.cpu_features);
+    // An error means that the hardware is known from an earlier call.
+    let _ = findings::of(site).await.hardware.set(offers.hardware.clone());
+    found.fallbacks.clone_from(&fast_path::of(site).await.fallbacks);
+    if !offers.hardware.exports_from_threads {
+        found
+            .fallbacks
+            .push(format!("no I/O thread for SCSI disks (it needs QEMU {EXPORTS_FROM_THREADS_FROM})"));
+    }
+    found.cpu_models = offers.cpu_models;
+    found.powers = offers.powers;
+    found.gaps = offers.gaps;
+    found.emulators = emulators.iter().map(|emulator| emulator.report.clone()).collect();
+    found.cpu_tune_problem.clone_from(&support.cpu_tune_problem);
+    found.unconfined = support.gaps.join("; ");
+    // Snapshots of disks that no process has open need `qemu-img`, and a TPM needs `swtpm`.
+    let tpm = super::tpm_probe::try_tpm(&site.config.dir, support).await;
+    if let Some(error) = tpm.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        tracing::warn!(%error, "swtpm does not work");
+        found.gaps.insert(dunlin_model::host_gap::Gap::Swtpm.as_str().to_owned());
+    }
+    for (works, power) in [(runs("qemu-img").await, DriverPower::Snapshot), (tpm.is_ok(), DriverPower::Tpm)] {
+        if !works {
+            found.powers.remove(&power);
+            found.emulators.iter_mut().for_each(|emulator| emulator.powers.retain(|has| *has != power));
         }
     }
     found
