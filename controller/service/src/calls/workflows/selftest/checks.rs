@@ -188,6 +188,8 @@ async fn backup(guest: &Guest<'_>, pool: &Name) -> Result<(), Stop> {
         name: None,
         pool: None,
         labels: Labels::new(),
+        instant_mib_s: None,
+        relocation: None,
     };
     objects::write(steps, Ask::Restore(restore)).await?;
     guest.set_power(Power::Running).await?;

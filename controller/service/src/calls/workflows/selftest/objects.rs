@@ -140,6 +140,13 @@ pub(super) async fn delete_guests(steps: &Steps) -> Result<(), Fault> {
     Ok(())
 }
 
+/// After a restore of the cluster, a guest cannot be deleted until its host has reported it.
+fn await_hosts(state: &State, project: &Name) -> Result<(), Fault> {
+    let mut guests = state.vms().filter(|vm| vm.spec.project == *project);
+    let refusal = guests.find_map(|vm| state.refuse_disk_access(vm).err());
+    refusal.map_or(Ok(()), |refusal| Err(Fault::new(ErrorCode::Unavailable, refusal.message)))
+}
+
 /// Deletes all. It is repeated until it succeeds, so the task lasts for as long as a host that has one of its VMs is down.
 pub(in super::super) async fn clean_up(steps: &Steps) -> Result<(), Fault> {
     let project = project(steps)?;
@@ -147,6 +154,7 @@ pub(in super::super) async fn clean_up(steps: &Steps) -> Result<(), Fault> {
         let vm = state.vms().find(|vm| vm.spec.project == project && vm.status.phase == VmPhase::Deleting)?;
         Some(vm.metadata.name.clone())
     };
+    await_hosts(&steps.node.replica.read(), &project)?;
     delete_guests(steps).await?;
     if tokio::time::timeout(DELETION_TIME, steps.until(|state| left(state).is_none())).await.is_err() {
         let vm = left(&steps.node.replica.read()).map(|name| name.to_string()).unwrap_or_default();

@@ -32,7 +32,7 @@ fn doctor_names_the_gaps_that_matter_to_a_vm() {
     assert_eq!(found(&site), [""; 0], "no VM needs a part, and no host has an older QEMU");
     site.create(Kind::Vm, "guarded", &json!({"mem_mib": 64, "watchdog": true}));
     report(&mut site, "h1", "10.0.1", &Gap::ALL);
-    let [device, board] = &found(&site)[..] else { panic!("{:?}", found(&site)) };
+    let [board, device] = &found(&site)[..] else { panic!("{:?}", found(&site)) };
     assert!(device.contains("i6300esb") && device.ends_with("(guarded)"), "{device}");
     assert!(board.contains("cannot migrate") && board.contains("plain"), "{board}");
 }
