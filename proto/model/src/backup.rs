@@ -153,6 +153,9 @@ pub struct BackupStatus {
     /// Why it is in this phase; empty if there is no problem.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The cluster that has made it, if that only follows the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<crate::ClusterId>,
 }
 
 impl BackupStatus {
@@ -268,6 +271,9 @@ pub struct CheckOrder {
     /// Verify the backups whose uids follow this one. None: begin with the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<BackupId>,
+    /// For a task that only lists them: the backups that the cluster knows.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub known: BTreeSet<BackupId>,
 }
 
 /// The result of a [`BackupOrder`].
@@ -297,6 +303,9 @@ pub struct CheckedBackups {
     /// When a host had last met damage in the pool as the check began; see [`HostPool`](crate::capabilities::HostPool).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub damage_met: Option<Timestamp>,
+    /// For a task that only lists them: known backups that are not in the pool.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gone: Vec<BackupId>,
 }
 
 /// The state of one backup in its pool.

@@ -30,6 +30,9 @@ pub struct BackupPlan {
     /// Hours between two backups of a VM, 1 to 720; with `days` at most 24.
     #[serde(default = "daily")]
     pub every_h: u32,
+    /// Minutes between two runs, 1 to 1440, in place of `every_h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every_min: Option<u32>,
     /// Time of day at which a backup is due.
     #[serde(default)]
     pub at: TimeOfDay,
@@ -107,6 +110,7 @@ impl Default for BackupPlan {
         Self {
             vms: String::new(),
             every_h: daily(),
+            every_min: None,
             at: TimeOfDay::default(),
             days: BTreeSet::new(),
             time_zone: String::new(),
@@ -131,7 +135,7 @@ impl BackupPlan {
     #[must_use]
     pub fn timetable(&self) -> Timetable {
         let (days, time_zone) = (self.days.clone(), self.time_zone.clone());
-        Timetable { every_h: self.every_h, at: self.at, days, time_zone }
+        Timetable { every_h: self.every_h, every_min: self.every_min, at: self.at, days, time_zone }
     }
 
     /// The lowest feature level at which every controller can read it.

@@ -111,6 +111,9 @@ pub struct HostCapabilities {
     /// UIDs of the VMs whose program has been replaced since their start, as by an update of QEMU; at most 1,024.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub outdated_guests: BTreeSet<Uuid>,
+    /// What it has read of other sites, for each storage pool that allows failovers.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sites: BTreeMap<Name, crate::site_record::SitesSeen>,
 }
 
 /// Most disks set aside that a host reports. If there are more, it reports the rest once some of these are removed.
@@ -157,6 +160,9 @@ impl HostCapabilities {
     /// The lowest feature level at which every controller and agent can read these capabilities.
     #[must_use]
     pub fn level(&self) -> Level {
+        if !self.sites.is_empty() {
+            return Level::SITES;
+        }
         let has_gaps = self.drivers.iter().any(|driver| !driver.gaps.is_empty());
         let is_described = !self.distribution.is_empty() || !self.cpu_vendor.is_empty();
         if has_gaps || is_described || !self.outdated_guests.is_empty() {
@@ -241,6 +247,7 @@ impl HostCapabilities {
     #[must_use]
     pub fn at(mut self, level: Level) -> Self {
         self.machine_uuid = self.machine_uuid.filter(|_| level >= Level::HIGH_AVAILABILITY);
+        self.sites.retain(|_, _| level >= Level::SITES);
         self.libguestfs &= level >= Level::BACKUP_FILES;
         self.transferred_volumes.retain(|_, _| level >= Level::RECORDED_SETTINGS);
         if level < Level::HOST_SOFTWARE {

@@ -194,6 +194,9 @@ pub struct PoolOrder {
     /// This host is to remove the directory if it is empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub remove: bool,
+    /// This host is to read the records of the sites that share the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<crate::site_record::SiteOrder>,
 }
 
 impl PoolOrder {
@@ -289,6 +292,9 @@ pub struct Assignment {
     /// Identifies spec and labels. Only for the host that has the VM, which reports it back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsVersion>,
+    /// Disks that are filled from their backups while the guest runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fills: BTreeMap<Name, crate::fill::Fill>,
 }
 
 /// A version of the settings of a VM. By it a restored cluster tells whether a host has other settings than the backup.

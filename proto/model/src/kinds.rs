@@ -176,6 +176,9 @@ macro_rules! kinds {
                     since: Level::FLOATING_ADDRESSES,
                     ..PLAIN
                 };
+            /// Which VMs of another cluster this one can take over from their backups.
+            plain RecoveryPlan RecoveryPlanId $crate::recovery_plan::RecoveryPlan [recovery_plan recovery_plan_named recovery_plans]
+                Facts { path: "recovery-plans", with: Some(Kind::Host), since: Level::SITES, ..PLAIN };
         }
     };
 }

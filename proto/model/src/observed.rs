@@ -82,6 +82,9 @@ pub struct ObservedVm {
     /// The version of the settings in the host's journal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<SettingsVersion>,
+    /// How far the process has filled its disks from their backups.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fills: BTreeMap<Name, crate::fill::FillProgress>,
 }
 
 /// A guest on one of the cluster's hosts that the cluster does not manage.

@@ -114,6 +114,9 @@ pub struct PoolSpec {
     /// For how long the storage keeps the locks of a dead host, s, up to 3600. Only for forecasts. None: 90 for an NFS share, otherwise 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock_timeout_s: Option<u32>,
+    /// Clusters that share the pool may take VMs over from each other. This cluster then stops a VM that another has claimed there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failover: bool,
 }
 
 /// State of a storage pool.
@@ -174,6 +177,14 @@ pub struct PoolStatus {
     /// What can be done with the pool, one word for each. Determined when the pool is read.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub verbs: BTreeSet<String>,
+    /// Rises whenever this cluster has news for the other sites.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub site_sequence: u64,
+}
+
+#[allow(clippy::trivially_copy_pass_by_ref)] // serde calls it so.
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl PoolSpec {
@@ -281,6 +292,15 @@ impl PoolSpec {
         if let Some(key) = self.backup_key.as_ref().filter(|key| key.expose() != Secret::REDACTED) {
             key.expose().parse::<BackupKey>()?;
         }
+        if self.failover
+            && (!self.kind().has_backups() || self.s3.as_ref().is_some_and(|bucket| bucket.as_of.is_some()))
+        {
+            return Err(Invalid::new(
+                "spec.failover",
+                "sites cannot share such a pool",
+                "a directory, or an S3 bucket as it is now",
+            ));
+        }
         if self.follow {
             self.refuse_writes()?;
         }
@@ -333,8 +353,9 @@ impl PoolSpec {
             ("spec.adopt", self.adopt),
             ("spec.create_on", self.create_on.is_some()),
             ("spec.remove_directory", self.remove_directory),
-            ("spec.backups", self.backups.is_some()),
-            ("spec.schedules", !self.schedules.is_empty()),
+            // With failovers, its schedules are for the VMs that this cluster has taken over.
+            ("spec.backups", self.backups.is_some() && !self.failover),
+            ("spec.schedules", !self.schedules.is_empty() && !self.failover),
         ];
         let refusal = |(field, _)| Invalid::new(field, "a followed pool is read-only", "none");
         writing.into_iter().find(|(_, is_set)| *is_set).map(refusal).map_or(Ok(()), Err)
@@ -376,6 +397,12 @@ impl PoolSpec {
     /// The lowest feature level at which every controller can read it.
     #[must_use]
     pub fn level(&self) -> Level {
+        if self.failover
+            || self.plans().any(|(_, plan)| plan.every_min.is_some())
+            || self.verify.as_ref().is_some_and(|times| times.every_min.is_some())
+        {
+            return Level::SITES;
+        }
         if self.plans().any(|(_, plan)| plan.copy_from.is_some()) {
             return Level::BACKUP_COPIES;
         }
@@ -407,6 +434,11 @@ impl PoolSpec {
     pub(crate) fn lower(&mut self, level: Level) {
         if level < Level::BACKUP_COPIES {
             self.backups.iter_mut().chain(self.schedules.values_mut()).for_each(|plan| plan.copy_from = None);
+        }
+        if level < Level::SITES {
+            self.failover = false;
+            self.backups.iter_mut().chain(self.schedules.values_mut()).for_each(|plan| plan.every_min = None);
+            self.verify.iter_mut().for_each(|times| times.every_min = None);
         }
         self.follow &= level >= Level::POOL_OWNERSHIP;
         if let Some(ceph) = self.ceph.as_mut().filter(|_| level < Level::DATA_POOLS) {
@@ -444,6 +476,7 @@ impl PoolSpec {
             path,
             adopt,
             follow: _,
+            failover: _,
             create_on,
             remove_directory,
             backups,

@@ -179,6 +179,15 @@ pub enum Act {
     MaintenanceProgram,
     /// Prove hosts, storage pools and networks with small guests, and delete those afterwards. The object is the cluster.
     Selftest(Shared<Selftest>),
+    /// Forecasts, drills or carries out a failover, by a recovery plan. At the first site, a task of the pool takes the VMs back.
+    Site(Shared<crate::recovery_plan::SiteTask>),
+    /// Adds the backups that another site has made in a storage pool, and drops those that it has deleted. It reads no data.
+    ListBackups,
+    /// Changes the speed at which the disks of a VM are filled from their backups.
+    LimitFill {
+        /// Maximum speed for each disk, MiB/s; 0 for no limit.
+        bandwidth_mib_s: u64,
+    },
 }
 
 impl Act {
@@ -221,6 +230,9 @@ impl Act {
             Self::MoveImages { .. } => "move-images",
             Self::AdoptVolume(_) => "adopt-volume",
             Self::Selftest(_) => "selftest",
+            Self::Site(_) => "site",
+            Self::ListBackups => "list-backups",
+            Self::LimitFill { .. } => "limit-fill",
         }
     }
 
@@ -241,6 +253,7 @@ impl Act {
             Self::MoveImages { .. } => Level::IMAGE_MOVES,
             Self::AdoptVolume(_) => Level::ADOPTED_VOLUMES,
             Self::Selftest(_) => Level::SELFTEST,
+            Self::Site(_) | Self::ListBackups | Self::LimitFill { .. } => Level::SITES,
             Self::AdoptPool | Self::ForgetPool { .. } => Level::POOL_OWNERSHIP,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,
@@ -275,6 +288,8 @@ impl Act {
             | Self::DrainPool { .. }
             | Self::Recover { .. } => Kind::Pool,
             Self::MoveDisk { .. } if kind == Kind::Volume => Kind::Volume,
+            Self::Site(_) if kind != Kind::Pool => Kind::RecoveryPlan,
+            Self::Site(_) | Self::ListBackups => Kind::Pool,
             Self::CopyVolume(_) => Kind::Volume,
             Self::MoveImages { .. } if kind == Kind::Template => Kind::Template,
             Self::MoveImages { .. } => Kind::Image,
@@ -298,6 +313,7 @@ impl Act {
                 | Self::MoveImages { .. }
                 | Self::AdoptVolume(_)
                 | Self::Selftest(_)
+                | Self::Site(_)
         )
     }
 
@@ -315,6 +331,7 @@ impl Act {
             Self::Backup { .. }
                 | Self::CopyBackup { .. }
                 | Self::CheckBackups { .. }
+                | Self::ListBackups
                 | Self::Reclaim
                 | Self::Recover { .. }
         )
@@ -395,6 +412,9 @@ pub struct TaskStatus {
     /// When it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Timestamp>,
+    /// The result of a forecast, drill or failover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<Shared<crate::recovery_plan::SiteReport>>,
 }
 
 /// Where a disk is while it is being moved.

@@ -174,6 +174,7 @@ fn secrets_do_not_show() {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        fills: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),

@@ -23,6 +23,8 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
 /// Longest interval, h: 30 days.
 const EVERY_H_MAX: u64 = 720;
+/// Longest interval in minutes: a day.
+const EVERY_MIN_MAX: u64 = 24 * 60;
 /// Longest name of a time zone, bytes: twice the longest that there is.
 const ZONE_BYTES_MAX: usize = 64;
 /// Intervals by which a search starts before the wall clock: no change of the clocks is larger than three hours.
@@ -36,6 +38,9 @@ const SEARCHED_TURNS_MAX: i64 = 8 * 24;
 pub struct Timetable {
     /// Hours between two runs, 1 to 720; with `days` at most 24.
     pub every_h: u32,
+    /// Minutes between two runs, 1 to 1440, in place of `every_h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every_min: Option<u32>,
     /// Time of day of a run.
     pub at: TimeOfDay,
     /// Weekdays on which it runs. Empty: all.
@@ -69,7 +74,13 @@ pub enum Weekday {
 impl Default for Timetable {
     /// Every day at midnight, UTC.
     fn default() -> Self {
-        Self { every_h: 24, at: TimeOfDay::default(), days: BTreeSet::new(), time_zone: String::new() }
+        Self {
+            every_h: 24,
+            every_min: None,
+            at: TimeOfDay::default(),
+            days: BTreeSet::new(),
+            time_zone: String::new(),
+        }
     }
 }
 
@@ -77,6 +88,9 @@ impl Timetable {
     /// Refuses an interval that is out of range, and a text that cannot be the name of a time zone.
     pub fn validate(&self) -> Result<(), Invalid> {
         in_range("every_h", self.every_h.into(), 1..=EVERY_H_MAX)?;
+        self.every_min
+            .iter()
+            .try_for_each(|minutes| in_range("every_min", (*minutes).into(), 1..=EVERY_MIN_MAX))?;
         if !self.days.is_empty() && self.every_h > 24 {
             let problem = format!("{} hours may never fall on the chosen weekdays", self.every_h);
             return Err(Invalid::new("every_h", problem, "1 to 24, or no weekdays"));
@@ -135,9 +149,16 @@ impl Timetable {
         let (zone, now) = (self.zone(), instant(now));
         let (every_ms, at_ms) = (self.every_ms(), i64::from(self.at.minutes()) * MINUTE_MS);
         let wall_ms = now.as_millisecond() + i64::from(zone.to_offset(now).seconds()) * 1_000;
-        let first = (wall_ms - at_ms).div_euclid(every_ms) - step * SHIFT_TURNS_MAX;
-        let turns = (0..SEARCHED_TURNS_MAX).map(move |turn| at_ms + (first + step * turn) * every_ms);
+        let per_hour = (HOUR_MS + every_ms - 1) / every_ms;
+        let first = (wall_ms - at_ms).div_euclid(every_ms) - step * SHIFT_TURNS_MAX * per_hour;
+        let turns =
+            (0..SEARCHED_TURNS_MAX * per_hour).map(move |turn| at_ms + (first + step * turn) * every_ms);
+        // An hour without backups, when the clocks are set back, would miss the purpose of such a short interval.
+        let fixed_ms = self.every_min.map(|_| wall_ms - now.as_millisecond());
         turns.filter(|wall_ms| self.runs_on(wall_ms.div_euclid(DAY_MS))).filter_map(move |wall_ms| {
+            if let Some(offset_ms) = fixed_ms {
+                return u64::try_from(wall_ms - offset_ms).ok().map(Timestamp);
+            }
             let wall = TimeZone::UTC.to_datetime(jiff::Timestamp::from_millisecond(wall_ms).ok()?);
             let due = zone.to_ambiguous_timestamp(wall).compatible().ok()?;
             u64::try_from(due.as_millisecond()).ok().map(Timestamp)
@@ -150,7 +171,8 @@ impl Timetable {
     }
 
     fn every_ms(&self) -> i64 {
-        i64::from(self.every_h).max(1) * HOUR_MS
+        self.every_min
+            .map_or(i64::from(self.every_h).max(1) * HOUR_MS, |minutes| i64::from(minutes).max(1) * MINUTE_MS)
     }
 
     /// A zone that only a newer release knows counts as UTC: a run at the wrong hour is better than none.
@@ -174,6 +196,9 @@ impl fmt::Display for Timetable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let days: Vec<String> = self.days.iter().map(Weekday::to_string).collect();
         match (self.every_h, days.join(",").as_str()) {
+            (_, days) if self.every_min.is_some() => {
+                write!(f, "{}", format!("{days} every {} min from", self.every_ms() / MINUTE_MS).trim_start())
+            }
             (24, "") => write!(f, "daily at"),
             (24, days) => write!(f, "{days} at"),
             (hours, "") => write!(f, "every {hours} h from"),
@@ -237,7 +262,7 @@ mod tests {
 
     fn timetable(every_h: u32, at: &str, days: &str, zone: &str) -> Timetable {
         let (at, days) = (at.parse().unwrap(), Weekday::parse_set(days).unwrap());
-        Timetable { every_h, at, days, time_zone: zone.to_owned() }
+        Timetable { every_h, every_min: None, at, days, time_zone: zone.to_owned() }
     }
 
     /// The runs follow each other as listed, and each is due until the next one is.
@@ -269,6 +294,16 @@ mod tests {
         check(&nightly, &["2026-10-24T00:30:00Z", "2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]);
         assert_eq!(nightly.due_since(at("2026-10-25T01:10:00Z")), at("2026-10-25T00:30:00Z"));
         assert_eq!(nightly.utc_offset_min(at("2026-07-01T00:00:00Z")), 120);
+    }
+
+    #[test]
+    fn minutes_go_on_through_a_change_of_the_clocks() {
+        let often = Timetable { every_min: Some(30), ..timetable(24, "00:00", "all", "Europe/Berlin") };
+        check(
+            &often,
+            &["2026-10-25T00:30:00Z", "2026-10-25T01:00:00Z", "2026-10-25T01:30:00Z", "2026-10-25T02:00:00Z"],
+        );
+        assert_eq!(often.to_string(), "every 30 min from 00:00 Europe/Berlin");
     }
 
     #[test]

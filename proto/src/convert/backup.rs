@@ -19,6 +19,7 @@ records!(BackupSpec {
 });
 
 records!([default] BackupStatus {
+    site,
     phase,
     project_identity,
     lost_project,
@@ -68,7 +69,7 @@ records!(EarlierCopy { original, copy });
 
 records!(ReclaimOrder { pool, deleted });
 
-records!(CheckOrder { pool, after });
+records!(CheckOrder { known, pool, after });
 
 oneofs!(BackupReport in backup_report {
     Made "made" (figures),
@@ -77,7 +78,7 @@ oneofs!(BackupReport in backup_report {
     Recovered "recovered" (finds),
 });
 
-records!(CheckedBackups { after, backups, is_last, damage_met as damage_met_ms });
+records!(CheckedBackups { gone, after, backups, is_last, damage_met as damage_met_ms });
 
 records!(CheckedBackup { uid, backup, damage });
 

@@ -58,6 +58,7 @@ mod capabilities {
     use super::{Invalid, Wire, missing, read, refuse, v1};
 
     records!([default] HostCapabilities {
+        sites,
         hostname,
         machine_uuid,
         arch,

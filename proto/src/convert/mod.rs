@@ -33,6 +33,7 @@ mod rights;
 mod scalar;
 mod selftest;
 mod session;
+mod site;
 mod snapshot;
 mod statistics;
 mod task;

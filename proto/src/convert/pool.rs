@@ -8,6 +8,7 @@ use super::{Wire, missing, read};
 use crate::v1;
 
 records!(PoolSpec {
+    failover,
     description,
     path,
     adopt,
@@ -31,7 +32,7 @@ records!(PoolSpec {
     lock_timeout_s,
 });
 
-records!([default] PoolStatus { prepared_by, readopting, leftovers, keeper, lock, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });
+records!([default] PoolStatus { site_sequence, prepared_by, readopting, leftovers, keeper, lock, hosts, discard, planned as planned_ms, overdue, luns, discard_on, room, nearly_full as nearly_full_ms, verbs, schedules, verified as verified_ms, next_verification as next_verification_ms, damage_checked as damage_checked_ms });
 
 mod leftovers {
     use dunlin_model::pool_leftovers as model;
@@ -116,7 +117,7 @@ mod plan {
     use crate::convert::{Wire, missing, read};
     use crate::v1;
 
-    records!(BackupPlan { vms, every_h, at or TimeOfDay::default(), days, time_zone, keep, bandwidth_mib_s, copy_from });
+    records!(BackupPlan { every_min, vms, every_h, at or TimeOfDay::default(), days, time_zone, keep, bandwidth_mib_s, copy_from });
 
     records!([default] KeepRules { latest, daily, weekly, monthly, yearly });
 
@@ -130,7 +131,7 @@ mod timetable {
     use crate::convert::{Wire, missing, read};
     use crate::v1;
 
-    records!(Timetable { every_h, at or TimeOfDay::default(), days, time_zone });
+    records!(Timetable { every_min, every_h, at or TimeOfDay::default(), days, time_zone });
 }
 
 objects! {

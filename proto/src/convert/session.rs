@@ -8,6 +8,7 @@ use super::{Wire, missing, read, refuse};
 use crate::v1;
 
 records!(PoolOrder {
+    site,
     uid,
     cluster,
     path,
@@ -50,6 +51,7 @@ records!(DesiredSet { host, generation, assignments, acts, images, pools, volume
 records!(SettingsVersion { restored_at, digest, project });
 
 records!(Assignment {
+    fills,
     vm,
     name,
     incarnation,
@@ -140,6 +142,7 @@ mod observed {
     use super::{Invalid, Wire, missing, read, refuse, v1};
 
     records!(ObservedVm {
+        fills,
         vm,
         name,
         incarnation,

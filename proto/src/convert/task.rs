@@ -41,6 +41,9 @@ oneofs!(Act in act {
     Maintain "maintain" (request),
     MaintenanceProgram "maintenance_program",
     Selftest "selftest" (request),
+    Site "site" (request),
+    ListBackups "list_backups",
+    LimitFill "limit_fill" { bandwidth_mib_s } as LimitFill,
 });
 
 records!([default] TaskStatus {
@@ -59,6 +62,7 @@ records!([default] TaskStatus {
     actor,
     code,
     selftest,
+    site,
 });
 
 records!(DiskMove { from, handed_over, linked });

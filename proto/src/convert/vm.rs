@@ -154,6 +154,7 @@ records!(SimPhase { for_s, cpu_percent, dirty_mib_s });
 records!(SimFault { verb, call });
 
 records!([default] VmStatus {
+    fills,
     phase,
     host,
     host_name,

@@ -102,6 +102,7 @@ fn pools() -> impl Strategy<Value = BTreeMap<Name, PoolOrder>> {
                 may_reclaim,
                 lock_grant: prepared_by,
                 remove: maintenance,
+                site: follow.then(Default::default),
             }
         },
     );
@@ -192,6 +193,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
                 generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
                 made_disks: Default::default(),
                 carried_volumes: Default::default(),
+                fills: Default::default(),
                 repeated_changes: u32::from(drop_saved),
                 earlier_boot_disk,
                 kept_in_pools: Default::default(),

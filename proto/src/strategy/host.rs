@@ -138,6 +138,7 @@ fn capabilities() -> impl Strategy<Value = HostCapabilities> {
                 devices: Vec::new(),
                 passthrough_problem: String::new(),
                 libguestfs: false,
+                sites: Default::default(),
                 transferred_volumes: Default::default(),
                 cpu_vendor: "GenuineIntel".to_owned(),
                 distribution: "debian 13".to_owned(),

@@ -114,6 +114,7 @@ pub(crate) fn observed() -> BoxedStrategy<ObservedVm> {
                 firmware,
                 receive,
                 send,
+                fills: Default::default(),
                 unmade_disks: Default::default(),
                 settings: None,
             }

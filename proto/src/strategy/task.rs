@@ -109,6 +109,7 @@ pub(crate) fn task() -> BoxedStrategy<Task> {
                 cold: !cancel,
                 actor: None,
                 maintenance: None,
+                site: None,
                 selftest: cancel.then(|| selftest().into()),
                 code: cancel.then_some(dunlin_model::ErrorCode::NoCapacity),
                 message,

@@ -306,6 +306,9 @@ pub struct VmStatus {
     /// The disk that its UEFI variables and TPM data belong to, if another has become the first since it last ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_boot_disk: Option<BootDisk>,
+    /// Disks that are still being copied from their backups. That goes on whenever the VM runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fills: BTreeMap<Name, crate::fill::Fill>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.
