@@ -32,6 +32,7 @@ pub fn pool_order(uid: u128, path: &Path) -> PoolOrder {
         restored_at: None,
         maintenance: false,
         may_reclaim: false,
+        site: None,
         lock_grant: None,
         remove: false,
         create: false,

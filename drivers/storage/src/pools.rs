@@ -26,7 +26,7 @@ use dunlin_model::{HostId, Name, VmId, VolumeId};
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
-use super::backups::{KeyChecks, Store};
+use super::backups::{BackupError, KeyChecks, Store};
 pub use crate::MARKER;
 use crate::durable;
 use pool_record::Records;
@@ -84,6 +84,8 @@ pub struct Pools {
     pub records: watch::Sender<Arc<Records>>,
     /// For each pool, the volumes whose records name another project than a restored backup, with that project.
     pub transferred: watch::Sender<BTreeMap<Name, BTreeMap<Uuid, Name>>>,
+    /// What this host has read of other sites, in each pool that they share.
+    pub sites: watch::Sender<BTreeMap<Name, dunlin_model::site_record::SitesSeen>>,
     /// The pools in which this host describes images and templates.
     pub catalogs: watch::Sender<BTreeMap<Name, CatalogMark>>,
     folders: Option<metadata::FolderByKind>,
@@ -147,11 +149,24 @@ impl Pools {
 
     /// The backups in a pool, or why this host has not got the pool. Does no I/O.
     pub fn store(&self, pool: &Name) -> Result<Store, String> {
+        self.open_store(pool, Store::open)
+    }
+
+    /// The same for what the leader has ordered this host to write, even if the pool is a followed one.
+    pub fn writable_store(&self, pool: &Name) -> Result<Store, String> {
+        self.open_store(pool, Store::open_for_writing)
+    }
+
+    fn open_store(
+        &self,
+        pool: &Name,
+        open: fn(&PoolOrder) -> Result<Store, BackupError>,
+    ) -> Result<Store, String> {
         let order = self.ready(pool)?;
         if !order.kind(pool).has_backups() {
             return Err("it holds no backups".to_owned());
         }
-        Ok(Store::open(&order).map_err(|e| e.to_string())?.with_key_check(self.key_checks.of(&order)))
+        Ok(open(&order).map_err(|e| e.to_string())?.with_key_check(self.key_checks.of(&order)))
     }
 
     /// Reports the damage that a backup or restore has met, if any: in its pool, and so to the leader.

@@ -14,6 +14,7 @@ mod copied;
 mod disk_size;
 mod error;
 mod files;
+mod filled;
 mod firmware;
 mod flatten;
 mod format;
@@ -40,8 +41,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use dunlin_drivers::Hypervisor;
-use dunlin_drivers::hypervisor::{LaunchCdrom, LaunchDisk, NetworkSource};
+use dunlin_drivers::hypervisor::{LaunchCdrom, LaunchDisk, NetworkSource, SharedOrigin};
 use dunlin_model::capabilities::DriverName;
+use dunlin_model::fill::Fill;
 use dunlin_model::image::ImageSpec;
 use dunlin_model::local_pool::local_pool;
 use dunlin_model::vm::cloud_init::SEED_DISK;
@@ -92,6 +94,10 @@ pub struct Need<'a> {
     pub catalog: &'a BTreeMap<Name, ImageSpec>,
     /// Images from which disks are made, in place of their sources.
     pub disk_copies: &'a BTreeMap<Name, ImageSpec>,
+    /// Disks that may be filled from their backups while the guest runs.
+    pub fills: &'a BTreeMap<Name, Fill>,
+    /// The disks are for a process that is about to start.
+    pub starts: bool,
     /// Disks that the VM had before the cluster was restored: they exist somewhere.
     pub restored: &'a BTreeSet<Name>,
     /// Disks that the VM may have had then: they may exist somewhere.
@@ -110,6 +116,7 @@ pub struct Need<'a> {
 #[derive(Debug, Default)]
 pub struct Ready {
     pub disks: Vec<LaunchDisk>,
+    pub origins: BTreeMap<Name, SharedOrigin>,
     pub cdroms: Vec<LaunchCdrom>,
     pub floppy: Option<PathBuf>,
     pub kernel: Option<PathBuf>,
@@ -217,6 +224,9 @@ impl Volumes {
             let launched =
                 Box::pin(self.disk(need, disk, images, tell, &mut ready)).await?.into_launch_disk();
             disk_size::refuse_cut(need, &launched).await?;
+            let origin =
+                Box::pin(unless_given_up(need, self.awaited_origin(need, disk, &launched.path))).await?;
+            ready.origins.extend(origin.map(|origin| (disk.name.clone(), origin)));
             ready.disks.push(launched);
         }
         for drive in &need.spec.cdroms {

@@ -95,6 +95,8 @@ impl TestHost {
             catalog: &self.catalog,
             disk_copies: &self.disk_copies,
             restored: &self.restored,
+            fills: const { &BTreeMap::new() },
+            starts: false,
             unsure: &self.unsure,
             driver: self.driver.as_ref().map(|driver| (driver, Incarnation(7))),
             given_up: &given_up,

@@ -42,6 +42,12 @@ pub(super) trait Backend: Manifests + Pieces + Collector + Debug + Send + Sync {
     /// Writes a file at this path below the pool's root, atomically and durably.
     fn write_file(&self, path: &str, bytes: Vec<u8>) -> Result<(), BackupError>;
 
+    /// Reads such a file. None: there is none.
+    fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError>;
+
+    /// The names of the files in such a folder.
+    fn list_files(&self, folder: &str) -> Result<Vec<String>, BackupError>;
+
     /// Removes such a file. It may be missing.
     fn remove_file(&self, path: &str) -> Result<(), BackupError>;
 
@@ -70,10 +76,11 @@ pub(super) trait Manifests {
     /// Removes it, and the backup's lease. Either may be missing.
     fn remove(&self, backup: BackupId) -> Result<(), BackupError>;
 
-    /// Notes that a check has missed pieces of the backup, for backends whose [`Pieces::renew`] trusts manifests.
-    fn mark_incomplete(&self, _: BackupId) -> Result<(), BackupError> {
-        Ok(())
-    }
+    /// Notes that a check has missed pieces of the backup, so that no later one trusts its manifest.
+    fn mark_incomplete(&self, backup: BackupId) -> Result<(), BackupError>;
+
+    /// Does its manifest, which was read under the lease of a new backup, prove that its pieces stay for as long as that needs them?
+    fn vouches_for(&self, backup: BackupId) -> bool;
 }
 
 /// Whether a new backup can refer to a piece without storing it.

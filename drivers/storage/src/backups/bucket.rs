@@ -87,6 +87,16 @@ impl Backend for Bucket {
         self.write_locked(path, bytes, self.lock_end()?)
     }
 
+    fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError> {
+        wait(self.client.get(path, MANIFEST_BYTES_MAX))
+    }
+
+    fn list_files(&self, folder: &str) -> Result<Vec<String>, BackupError> {
+        let prefix = format!("{folder}/");
+        let objects = wait(self.client.list(&prefix))?;
+        Ok(objects.iter().filter_map(|object| Some(object.key.strip_prefix(&prefix)?.to_owned())).collect())
+    }
+
     fn remove_file(&self, path: &str) -> Result<(), BackupError> {
         wait(self.client.delete(path))
     }
@@ -133,6 +143,10 @@ impl Manifests for Bucket {
 
     fn mark_incomplete(&self, backup: BackupId) -> Result<(), BackupError> {
         self.touch(&format!("{DAMAGE}{backup}"))
+    }
+
+    fn vouches_for(&self, _: BackupId) -> bool {
+        !lock(&self.lease).has_damage && !lock(&self.retention).has_older_base
     }
 }
 

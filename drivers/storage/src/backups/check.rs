@@ -1,17 +1,18 @@
 //! Lists the backups in a storage pool, whoever made them, and finds those that are damaged.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use dunlin_model::backup::{CheckedBackup, CheckedBackups};
 use dunlin_model::{BackupId, Timestamp};
 
+use super::manifest::Page;
 use super::piece::{Digest, short};
 use super::thread::at_once;
 use super::{BackupError, Manifest, Progress, Store, StoredDisk};
 
 /// Backups in one report. The cluster stores it in one write, which has to stay far below 4 MiB, and the configuration of a VM may have 100
 /// KiB.
-const CHECKED_MAX: usize = 16;
+pub(super) const CHECKED_MAX: usize = 16;
 /// Most backups in the last report that were made during the check and have a damaged piece. They are reported without their records, so
 /// that all of them fit; each host makes two at a time.
 const LATE_MAX: usize = 4096;
@@ -23,6 +24,8 @@ pub struct Known {
     sound: HashSet<u64>,
     /// Pieces that are damaged or missing.
     damaged: HashSet<u64>,
+    /// How many pieces cannot be restored, for each page that was checked.
+    pages: HashMap<u64, usize>,
     /// Backups that were checked.
     seen: HashSet<BackupId>,
     /// The check has begun on this host.
@@ -64,7 +67,7 @@ impl Store {
         if is_last && verify {
             self.forget_damage(known.damage_met);
         }
-        Ok(CheckedBackups { after, backups, is_last, damage_met: known.damage_met })
+        Ok(CheckedBackups { after, backups, is_last, damage_met: known.damage_met, gone: Vec::new() })
     }
 
     fn begin_check(
@@ -99,7 +102,8 @@ impl Store {
             // Other damage is found by the next check.
             let Ok(Some(manifest)) = self.read(uid) else { continue };
             if late.len() < LATE_MAX
-                && manifest.digests().any(|digest| known.damaged.contains(&short(digest)))
+                && (manifest.disks.iter().any(|disk| !disk.pages.is_empty())
+                    || manifest.digests().any(|digest| known.damaged.contains(&short(digest))))
             {
                 let damage = self.damage(&manifest, known, progress)?;
                 late.extend((!damage.is_empty()).then_some(CheckedBackup { uid, backup: None, damage }));
@@ -141,9 +145,10 @@ impl Store {
     ) -> Result<String, BackupError> {
         let mut damage = Vec::new();
         for disk in &manifest.disks {
-            let damaged = self.damaged(disk, known, progress)?;
+            let damaged =
+                self.damaged(disk, known, progress)? + self.damaged_in_pages(disk, known, progress)?;
             if damaged > 0 {
-                let all = disk.pieces.len();
+                let all = disk.pieces.len() + disk.pages.values().map(Page::pieces).sum::<usize>();
                 damage.push(format!("disk {}: {damaged} of {all} MiB are missing or damaged", disk.name));
             }
         }
@@ -158,6 +163,31 @@ impl Store {
         Ok(damage.join("; "))
     }
 
+    /// How many of the pieces that the pages of a disk name cannot be restored. A damaged page loses all of them.
+    fn damaged_in_pages(
+        &self,
+        disk: &StoredDisk,
+        known: &mut Known,
+        progress: &Progress,
+    ) -> Result<usize, BackupError> {
+        let unread: Vec<_> =
+            disk.pages.values().filter(|page| !known.pages.contains_key(&short(&page.digest))).collect();
+        let threads = self.backend.reads_at_once();
+        for some in unread.chunks(threads) {
+            for (content, page) in
+                at_once(threads, some, |page| self.fetch(&page.digest)).into_iter().zip(some)
+            {
+                let damaged = match content.and_then(|content| self.decode_page(disk, page, &content)) {
+                    Ok(part) => self.damaged(&part, known, progress)?,
+                    Err(BackupError::Gone { .. } | BackupError::Damaged { .. }) => page.pieces(),
+                    Err(error) => return Err(error),
+                };
+                known.pages.insert(short(&page.digest), damaged);
+            }
+        }
+        Ok(disk.pages.values().filter_map(|page| known.pages.get(&short(&page.digest))).sum())
+    }
+
     /// How many pieces of a disk cannot be restored.
     fn damaged(
         &self,
@@ -165,7 +195,7 @@ impl Store {
         known: &mut Known,
         progress: &Progress,
     ) -> Result<usize, BackupError> {
-        let unread = disk.digests().filter(|digest| !known.sound.contains(&short(digest)));
+        let unread = disk.entry_digests().filter(|digest| !known.sound.contains(&short(digest)));
         let mut unread: Vec<&Digest> = unread.collect();
         // A disk may have the same data in many places.
         unread.sort_unstable();

@@ -1,11 +1,12 @@
 //! Removes the pieces that no backup needs. Each backend has its own protocol to make that safe while backups run.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use dunlin_model::BackupId;
 
-use super::{BackupError, Manifest, Progress, Store, piece};
+use super::{BackupError, Manifest, Progress, Store, StoredDisk, piece};
 
 /// Interval at which a pool is cleaned up, whichever hosts do it: what is not needed may stay for a day.
 pub(super) const COLLECT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -52,24 +53,56 @@ impl Store {
 
     /// All pieces that backups need, sorted. Fails if any backup cannot be read: it may need any piece.
     pub(super) fn needed(&self) -> Result<Vec<u64>, BackupError> {
-        let mut needed: Vec<u64> = Vec::new();
-        let mut distinct = 0_usize;
-        for backup in self.backend.backups()? {
-            let manifest: Option<Manifest> = self.read(backup)?;
-            let digests = manifest.iter().flat_map(Manifest::digests);
-            needed.extend(digests.map(piece::short));
-            // Backups of one VM share most pieces: so this grows with the data in the pool, and not with the number of backups.
-            if needed.len() > 2 * distinct {
-                needed.sort_unstable();
-                needed.dedup();
-                distinct = needed.len();
+        let (mut needed, mut seen) = (NeededPieces::default(), HashSet::new());
+        // A backup that inherits pieces may replace another during the search. So the list is read until it shows nothing new.
+        loop {
+            let mut backups = self.backend.backups()?;
+            backups.retain(|backup| seen.insert(*backup));
+            for backup in &backups {
+                self.read(*backup)?.iter().try_for_each(|manifest| needed.add(self, manifest))?;
+            }
+            if backups.is_empty() {
+                break;
             }
         }
+        for (hold, backup) in self.holds()? {
+            self.held(hold, backup)?.iter().try_for_each(|manifest| needed.add(self, manifest))?;
+        }
+        let mut needed = needed.pieces;
         // Storage that went away meanwhile seems to have no backups.
         self.backend.refuse_unmarked()?;
         needed.sort_unstable();
         needed.dedup();
         Ok(needed)
+    }
+}
+
+#[derive(Default)]
+struct NeededPieces {
+    pieces: Vec<u64>,
+    /// The length of `pieces` when it last had no duplicates.
+    distinct: usize,
+    /// The pages whose entries are among them.
+    pages: HashSet<u64>,
+}
+
+impl NeededPieces {
+    fn add(&mut self, store: &Store, manifest: &Manifest) -> Result<(), BackupError> {
+        self.pieces.extend(manifest.digests().map(piece::short));
+        for disk in &manifest.disks {
+            let mut new = StoredDisk::empty(disk.name.clone(), disk.size_bytes);
+            new.pages
+                .extend(disk.pages.iter().filter(|(_, page)| self.pages.insert(piece::short(&page.digest))));
+            store.load_map(&mut new)?;
+            self.pieces.extend(new.digests().map(piece::short));
+        }
+        // Backups of one VM share most pieces: so this grows with the data in the pool, and not with the number of backups.
+        if self.pieces.len() > 2 * self.distinct {
+            self.pieces.sort_unstable();
+            self.pieces.dedup();
+            self.distinct = self.pieces.len();
+        }
+        Ok(())
     }
 }
 

@@ -30,7 +30,7 @@ impl Store {
         self.take_lease(uid)?;
         let copy = || {
             // An earlier agent may have made it already.
-            if let Some(made) = self.find(uid)? {
+            if let Some(made) = self.find_outline(uid)? {
                 return Ok(made.backup);
             }
             let manifest = self.fill(source, order, progress)?;
@@ -80,12 +80,19 @@ impl Store {
         }
         batch.settle()?;
         manifest.digests_mut().for_each(|digest| *digest = digests[digest]);
+        for disk in &mut manifest.disks {
+            manifest.backup.status.stored_bytes += self.store_pages(disk)?;
+        }
         Ok(manifest)
     }
 
     /// What an earlier copy shows of the digests. None: it cannot be read, or is not a copy of that backup.
     fn digests_of(&self, source: &Self, earlier: EarlierCopy) -> Option<Digests> {
-        let read = |store: &Self, uid: BackupId| store.find(uid).ok().flatten();
+        let read = |store: &Self, uid: BackupId| {
+            let mut manifest = store.find(uid).ok()??;
+            manifest.disks.iter_mut().for_each(|disk| disk.renewed_s = 0);
+            Some(manifest)
+        };
         let (original, copy) = (read(source, earlier.original)?, read(self, earlier.copy)?);
         let instant = |manifest: &Manifest| (manifest.backup.status.vm, manifest.backup.status.taken);
         let mut translated = original.clone();

@@ -37,6 +37,10 @@ impl Store {
         }
     }
 
+    pub(super) fn suspects_damage(&self) -> bool {
+        self.has_met_damage() || !self.damage.reported.lock().is_ok_and(|reported| reported.is_none())
+    }
+
     /// Notes that a file which a backup needs is missing or damaged.
     pub(crate) fn note_damage(&self) {
         self.damage.is_met.store(true, Ordering::Relaxed);

@@ -4,6 +4,7 @@
 //!  backups/<uid>.backup                  the manifest of a backup
 //!  backups/pieces/<3 digits>/<digest>    a piece
 //!  backups/<uid>.lease                   a backup is being made: `reclaim`
+//!  backups/<uid>.incomplete              a check has missed pieces of that backup
 //!  backups/damaged                       the damage flag
 //! ```
 //! A file gets its name only when it is complete and durable.
@@ -60,6 +61,17 @@ impl Directory {
         Err(BackupError::Full { free_mib, reserve_mib, folder: self.folder.clone() })
     }
 
+    fn read_if_there(&self, path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
+        match std::fs::read(path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| self.unreadable(path, error)),
+        }
+    }
+
+    fn incomplete(&self, backup: BackupId) -> PathBuf {
+        self.folder.join(format!("{backup}.incomplete"))
+    }
+
     /// Why a file cannot be read. If its storage has lost the content, the file is damaged. But storage that is away gives the same errors
     /// for every file, and cannot be written to either.
     pub(super) fn unreadable(&self, path: &Path, error: io::Error) -> BackupError {
@@ -105,6 +117,21 @@ impl Backend for Directory {
         write_durably(&self.folder.with_file_name(path), &bytes)
     }
 
+    fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError> {
+        self.read_if_there(&self.folder.with_file_name(path))
+    }
+
+    fn list_files(&self, folder: &str) -> Result<Vec<String>, BackupError> {
+        let folder = self.folder.with_file_name(folder);
+        // Opening it makes a host forget what it has cached of a folder on a share.
+        let name =
+            |entry: io::Result<std::fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+        match std::fs::read_dir(&folder).and_then(|entries| entries.map(name).collect()) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            names => names.map_err(BackupError::at(&folder)),
+        }
+    }
+
     fn remove_file(&self, path: &str) -> Result<(), BackupError> {
         let path = self.folder.with_file_name(path);
         durable::remove(&path).map_err(BackupError::at(&path))
@@ -139,11 +166,7 @@ impl Manifests for Directory {
     }
 
     fn read_manifest(&self, backup: BackupId) -> Result<Option<Vec<u8>>, BackupError> {
-        let path = self.manifest(backup);
-        match std::fs::read(&path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-            read => read.map(Some).map_err(|error| self.unreadable(&path, error)),
-        }
+        self.read_if_there(&self.manifest(backup))
     }
 
     fn write_manifest(&self, backup: BackupId, bytes: &[u8]) -> Result<(), BackupError> {
@@ -152,8 +175,18 @@ impl Manifests for Directory {
 
     fn remove(&self, backup: BackupId) -> Result<(), BackupError> {
         self.end_lease(backup);
-        let path = self.manifest(backup);
-        durable::remove(&path).map_err(BackupError::at(&path))
+        let paths = [self.manifest(backup), self.incomplete(backup)];
+        paths.iter().try_for_each(|path| durable::remove(path).map_err(BackupError::at(path)))
+    }
+
+    fn mark_incomplete(&self, backup: BackupId) -> Result<(), BackupError> {
+        // A pool that takes no file is checked all the same, and takes no backup either.
+        let _ = touch(&self.incomplete(backup));
+        Ok(())
+    }
+
+    fn vouches_for(&self, backup: BackupId) -> bool {
+        File::open(self.incomplete(backup)).is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
     }
 }
 

@@ -9,7 +9,7 @@ use super::partial::Put;
 use super::piece::PIECE_BYTES;
 use super::reading::{Data, Reading};
 use super::thread::{at_once, meanwhile, try_at_once};
-use super::{BackupError, EarlierDisk, Store, StoredDisk};
+use super::{BackupError, EarlierDisk, Like, Store, StoredDisk};
 
 /// Pieces that are stored at the same time: on a share, creating a file waits for the server. Together they have one batch of what was read.
 const STORED_AT_ONCE: usize = 8;
@@ -51,7 +51,9 @@ impl Store {
             unread = incomplete.into_iter().map(whole).collect();
         }
         disk.pieces.sort_unstable_by_key(|(number, _)| *number);
-        let data_bytes = disk.pieces.iter().map(|(number, _)| length(*number) as u64).sum();
+        stored_bytes += self.store_pages(&mut disk)?;
+        let in_pages = disk.pages.values().map(|page| u64::from(page.data_bytes));
+        let data_bytes = disk.pieces.iter().map(|(number, _)| length(*number) as u64).chain(in_pages).sum();
         Ok((disk, Sizes { data_bytes, stored_bytes, read_bytes: reading.read_bytes }))
     }
 
@@ -97,12 +99,14 @@ impl Store {
     pub(crate) fn restore_disk(
         &self,
         disk: &StoredDisk,
+        like: Option<&Like>,
         mut write: impl FnMut(u64, &[u8]) -> io::Result<()>,
         mut go_on: impl FnMut(u64) -> Result<(), BackupError>,
     ) -> Result<(), BackupError> {
+        assert!(disk.pages.is_empty(), "the map is loaded");
         let threads = self.backend.reads_at_once();
         for some in disk.pieces.chunks(threads) {
-            let found = at_once(threads, some, |piece| self.get_piece(disk, piece));
+            let found = at_once(threads, some, |piece| self.piece_like(disk, piece, like));
             for (data, (number, _)) in found.into_iter().zip(some) {
                 let offset = u64::from(*number) * PIECE_BYTES;
                 go_on(offset)?;

@@ -9,7 +9,9 @@ use dunlin_model::desired::BackupPlace;
 use dunlin_model::{BackupId, Name};
 
 use super::blocks::{Blocks, Place};
-use super::piece::Digest;
+use super::manifest::Inherited;
+use super::pages::PAGE_PIECES;
+use super::piece::{Digest, PIECE_BYTES};
 use super::thread::try_at_once;
 use super::{BackupError, Store, StoredDisk};
 
@@ -21,6 +23,7 @@ const RENEWED_BATCH: usize = 256;
 /// A disk in an earlier backup, and where it was written to since.
 #[derive(Debug)]
 pub struct EarlierDisk {
+    pub backup: BackupId,
     pub disk: StoredDisk,
     pub changes: Changes,
 }
@@ -48,6 +51,18 @@ impl EarlierDisk {
 }
 
 impl Store {
+    /// A disk of an earlier backup, with as much of its map as a disk of `size_bytes` needs of it. If that is not all, the rest is inherited.
+    pub fn earlier_disk(&self, mut before: EarlierDisk, size_bytes: u64) -> Result<EarlierDisk, BackupError> {
+        let inherits = self.may_inherit(&before, size_bytes)?;
+        let span = |page: u32| u64::from(page) * u64::from(PAGE_PIECES) * PIECE_BYTES;
+        self.load_pages(&mut before.disk, |page| {
+            !inherits || before.changes.touch(&(span(page)..span(page.saturating_add(1))))
+        })?;
+        let pieces = || before.disk.entry_digests().copied().collect();
+        before.disk.inherited = inherits.then(|| Inherited { from: before.backup, pieces: pieces() });
+        Ok(before)
+    }
+
     /// Takes over into `disk`, which has `count` pieces, what it still has of an earlier backup. Returns which blocks of which pieces have
     /// to be read. `go_on` may end the work.
     pub(super) fn take_over(
@@ -57,6 +72,11 @@ impl Store {
         mut go_on: impl FnMut() -> Result<(), BackupError>,
     ) -> Result<Vec<(u32, Blocks)>, BackupError> {
         let (size_bytes, earlier) = (disk.size_bytes, &before.disk);
+        if earlier.inherited.is_none() && !earlier.pages.is_empty() {
+            return Err(BackupError::Missing("the map of the earlier backup is not loaded".to_owned()));
+        }
+        (disk.pages, disk.renewed_s, disk.inherited) =
+            (earlier.pages.clone(), earlier.renewed_s, earlier.inherited.clone());
         let on_disk = earlier.pieces.partition_point(|(number, _)| *number < count);
         let mut unread: Vec<(u32, Blocks)> = Vec::new();
         for some in earlier.pieces[..on_disk].chunks(RENEWED_AT_ONCE * RENEWED_BATCH) {
@@ -88,6 +108,9 @@ impl Store {
     ) -> Result<Blocks, BackupError> {
         let all = Blocks::all(Place::of(*number, size_bytes).length);
         let changed = before.changed(*number, size_bytes);
+        if before.disk.inherited.is_some() {
+            return Ok(changed);
+        }
         if changed == all || !self.renew(digest)? {
             return Ok(all);
         }

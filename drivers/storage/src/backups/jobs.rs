@@ -188,7 +188,11 @@ mod tests {
     #[test]
     fn a_check_takes_no_turn_of_a_backup() {
         let check = |pool: &str| {
-            order(Some(BackupOrder::Check(CheckOrder { pool: pool.parse().unwrap(), after: None })))
+            order(Some(BackupOrder::Check(CheckOrder {
+                pool: pool.parse().unwrap(),
+                after: None,
+                known: Default::default(),
+            })))
         };
         let jobs = Jobs::default();
         let _turn = jobs.turns(&check("nas")).try_acquire_owned().unwrap();

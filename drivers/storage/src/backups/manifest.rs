@@ -1,19 +1,22 @@
 //! The file of a backup: its record, with the configuration of the VM, and which piece is where on each disk.
 //!
 //! ```text
-//!  one line of JSON | for each disk: its pieces, and what has changed on them | SHA-256 of all before
+//!  one line of JSON | for each disk: its pieces, what has changed on them, its pages | SHA-256 of all before
 //!
 //!  a piece           its number on the disk (4 bytes), its SHA-256 (32 bytes)
 //!  what has changed  number of the piece (4 bytes), which blocks of it (2 bytes), SHA-256 of the partial piece that has them (32 bytes)
+//!  a page            its number (4 bytes), the data that it covers (4 bytes), its SHA-256 (32 bytes)
+//!
+//!  in a page         how many pieces (4 bytes), these pieces, what has changed on them
 //! ```
 //! The file is enough to restore the VM, with the pieces that it names. Where it names no piece, the disk is empty. The firmware state of
 //! the VM is stored like a disk, behind the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::slice::ChunksExact;
 
-use dunlin_model::Name;
 use dunlin_model::backup::Backup;
+use dunlin_model::{BackupId, Name};
 use serde::{Deserialize, Serialize};
 
 use super::blocks::Blocks;
@@ -21,7 +24,9 @@ use super::partial::Partial;
 use super::piece::{Digest, PIECE_BYTES, digest};
 
 /// Version of the format. An agent does not read what a newer one may have written.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
+/// Version of a backup without pages.
+const VERSION_WITHOUT_PAGES: u32 = 2;
 /// Version of a backup without partial pieces, which older agents can read too.
 const VERSION_WITHOUT_PARTIAL: u32 = 1;
 /// Bytes of the number of a piece on its disk: enough for 4 PiB.
@@ -50,6 +55,33 @@ pub struct StoredDisk {
     pub(super) pieces: Vec<(u32, Digest)>,
     /// What has changed on some of these pieces since they were stored, by the same numbers.
     pub(super) partial: BTreeMap<u32, Partial>,
+    /// The [pages](super::pages) with the rest of these two, by their numbers.
+    pub(super) pages: BTreeMap<u32, Page>,
+    /// When a backup last found all these pieces in the pool, s since 1970 by the clock of the storage. Only for a disk with pages.
+    pub(super) renewed_s: u64,
+    /// While it is being stored: what it has taken from an earlier backup unseen.
+    pub(super) inherited: Option<Inherited>,
+    /// While it is being stored: the pieces that it has stored or found, if the pages hide them.
+    pub(super) unsecured: Option<Vec<Digest>>,
+}
+
+/// A piece with a part of the map of a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Page {
+    pub(super) digest: Digest,
+    pub(super) data_bytes: u32,
+}
+
+impl Page {
+    pub(super) fn pieces(&self) -> usize {
+        usize::try_from(u64::from(self.data_bytes).div_ceil(PIECE_BYTES)).expect("it is small")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Inherited {
+    pub(super) from: BackupId,
+    pub(super) pieces: HashSet<Digest>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -68,10 +100,14 @@ struct DiskHead {
     pieces: usize,
     #[serde(default, skip_serializing_if = "is_zero")]
     partial: usize,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pages: usize,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    renewed_s: u64,
 }
 
-const fn is_zero(count: &usize) -> bool {
-    *count == 0
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// The part of the head that says whether the rest can be read.
@@ -82,12 +118,22 @@ struct Version {
 
 impl Manifest {
     /// Everything that is stored like a disk, in the order of the file.
-    fn stored(&self) -> impl Iterator<Item = &StoredDisk> {
+    pub(super) fn stored(&self) -> impl Iterator<Item = &StoredDisk> {
         self.disks.iter().chain(&self.firmware)
     }
 
     pub(super) fn digests(&self) -> impl Iterator<Item = &Digest> {
         self.stored().flat_map(StoredDisk::digests)
+    }
+
+    /// The pieces that no earlier backup is known to keep.
+    pub(super) fn unsecured(&self) -> impl Iterator<Item = &Digest> {
+        self.stored().flat_map(|disk| {
+            disk.unsecured
+                .iter()
+                .flatten()
+                .chain(disk.unsecured.is_none().then(|| disk.digests()).into_iter().flatten())
+        })
     }
 
     /// In the order of [`Self::digests`].
@@ -104,21 +150,23 @@ impl Manifest {
             size_bytes: disk.size_bytes,
             pieces: disk.pieces.len(),
             partial: disk.partial.len(),
+            pages: disk.pages.len(),
+            renewed_s: if disk.pages.is_empty() { 0 } else { disk.renewed_s },
         };
         let (disks, firmware) = (self.disks.iter().map(head).collect(), self.firmware.as_ref().map(head));
         let has_partial = self.stored().any(|disk| !disk.partial.is_empty());
-        let version = if has_partial { VERSION } else { VERSION_WITHOUT_PARTIAL };
+        let version = match self.stored().any(|disk| !disk.pages.is_empty()) {
+            true => VERSION,
+            false if has_partial => VERSION_WITHOUT_PAGES,
+            false => VERSION_WITHOUT_PARTIAL,
+        };
         let head = Head { version, backup: self.backup.clone(), disks, firmware };
         let mut bytes = serde_json::to_vec(&head)?;
         bytes.push(b'\n');
         for disk in self.stored() {
-            for (number, digest) in &disk.pieces {
-                bytes.extend(number.to_le_bytes());
-                bytes.extend(digest);
-            }
-            for (number, Partial { blocks, digest }) in &disk.partial {
-                bytes.extend(number.to_le_bytes());
-                bytes.extend(blocks.0.to_le_bytes());
+            disk.encode_entries(&disk.pieces, &mut bytes);
+            for (number, Page { digest, data_bytes }) in &disk.pages {
+                bytes.extend([number.to_le_bytes(), data_bytes.to_le_bytes()].as_flattened());
                 bytes.extend(digest);
             }
         }
@@ -152,10 +200,17 @@ fn cut() -> String {
 
 /// Takes the entries of a disk from the front.
 fn take(head: DiskHead, entries: &mut &[u8]) -> Result<StoredDisk, String> {
-    let DiskHead { name, size_bytes, pieces, partial } = head;
+    let DiskHead { name, size_bytes, pieces, partial, pages, renewed_s } = head;
     let pieces = split(entries, pieces, NUMBER_BYTES + DIGEST_BYTES)?.filter_map(piece_in).collect();
     let changed = split(entries, partial, NUMBER_BYTES + BLOCKS_BYTES + DIGEST_BYTES)?;
-    let disk = StoredDisk { name, size_bytes, pieces, partial: changed.filter_map(partial_in).collect() };
+    let pages = split(entries, pages, 2 * NUMBER_BYTES + DIGEST_BYTES)?.filter_map(page_in).collect();
+    let disk = StoredDisk {
+        pieces,
+        partial: changed.filter_map(partial_in).collect(),
+        pages,
+        renewed_s,
+        ..StoredDisk::empty(name, size_bytes)
+    };
     let is_sound = disk.is_sound() && disk.partial.len() == partial;
     if is_sound { Ok(disk) } else { Err(format!("the pieces of disk {} are out of order", disk.name)) }
 }
@@ -172,6 +227,12 @@ fn piece_in(entry: &[u8]) -> Option<(u32, Digest)> {
     Some((u32::from_le_bytes(*number), digest.try_into().ok()?))
 }
 
+fn page_in(entry: &[u8]) -> Option<(u32, Page)> {
+    let (number, rest) = entry.split_first_chunk::<NUMBER_BYTES>()?;
+    let (data_bytes, digest) = piece_in(rest)?;
+    Some((u32::from_le_bytes(*number), Page { digest, data_bytes }))
+}
+
 fn partial_in(entry: &[u8]) -> Option<(u32, Partial)> {
     let (number, rest) = entry.split_first_chunk::<NUMBER_BYTES>()?;
     let (blocks, digest) = rest.split_first_chunk::<BLOCKS_BYTES>()?;
@@ -182,7 +243,40 @@ fn partial_in(entry: &[u8]) -> Option<(u32, Partial)> {
 impl StoredDisk {
     /// A disk of which nothing is stored yet.
     pub(super) fn empty(name: Name, size_bytes: u64) -> Self {
-        Self { name, size_bytes, pieces: Vec::new(), partial: BTreeMap::new() }
+        let (pieces, partial, pages, renewed_s, inherited, unsecured) = Default::default();
+        Self { name, size_bytes, pieces, partial, pages, renewed_s, inherited, unsecured }
+    }
+
+    /// Appends some of its pieces, and what has changed on them.
+    fn encode_entries(&self, pieces: &[(u32, Digest)], bytes: &mut Vec<u8>) {
+        for (number, digest) in pieces {
+            bytes.extend(number.to_le_bytes());
+            bytes.extend(digest);
+        }
+        for (number, Partial { blocks, digest }) in
+            pieces.iter().filter_map(|(number, _)| self.partial.get_key_value(number))
+        {
+            bytes.extend(number.to_le_bytes());
+            bytes.extend(blocks.0.to_le_bytes());
+            bytes.extend(digest);
+        }
+    }
+
+    /// The content of the page with these pieces.
+    pub(super) fn encode_part(&self, pieces: &[(u32, Digest)]) -> Vec<u8> {
+        let mut bytes = u32::try_from(pieces.len()).expect("a page is small").to_le_bytes().to_vec();
+        self.encode_entries(pieces, &mut bytes);
+        bytes
+    }
+
+    /// This disk with only the entries of one page.
+    pub(super) fn decode_part(&self, content: &[u8]) -> Result<Self, String> {
+        let (count, mut entries) = content.split_first_chunk::<NUMBER_BYTES>().ok_or_else(cut)?;
+        let pieces = u32::from_le_bytes(*count) as usize;
+        let rest = entries.len().saturating_sub(pieces.saturating_mul(NUMBER_BYTES + DIGEST_BYTES));
+        let (name, size_bytes, partial) =
+            (self.name.clone(), self.size_bytes, rest / (NUMBER_BYTES + BLOCKS_BYTES + DIGEST_BYTES));
+        take(DiskHead { name, size_bytes, pieces, partial, pages: 0, renewed_s: 0 }, &mut entries)
     }
 
     pub(super) fn add(&mut self, number: u32, digest: Digest, partial: Option<Partial>) {
@@ -190,8 +284,12 @@ impl StoredDisk {
         self.partial.extend(partial.map(|partial| (number, partial)));
     }
 
-    /// The SHA-256 of every piece that the disk needs from the pool.
+    /// The SHA-256 of every piece that the disk needs from the pool, apart from those that its pages name.
     pub(super) fn digests(&self) -> impl Iterator<Item = &Digest> {
+        self.entry_digests().chain(self.pages.values().map(|page| &page.digest))
+    }
+
+    pub(super) fn entry_digests(&self) -> impl Iterator<Item = &Digest> {
         let changed = self.partial.values().map(|partial| &partial.digest);
         self.pieces.iter().map(|(_, digest)| digest).chain(changed)
     }

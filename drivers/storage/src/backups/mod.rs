@@ -21,9 +21,15 @@ mod directory;
 mod disk;
 mod document;
 mod error;
+mod holds;
 mod incremental;
 mod jobs;
+mod like;
 mod manifest;
+mod origin;
+mod pages;
+#[cfg(test)]
+mod pages_tests;
 mod partial;
 #[cfg(test)]
 mod partial_tests;
@@ -33,6 +39,7 @@ mod read_only;
 mod reading;
 #[cfg(test)]
 mod reclaim_tests;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -60,7 +67,9 @@ use directory::Directory;
 pub use error::BackupError;
 pub use incremental::{EarlierDisk, backup_of, log_of};
 pub use jobs::{Followed, Jobs};
+pub(crate) use like::Like;
 pub use manifest::{Manifest, StoredDisk};
+pub(crate) use origin::BackupOrigin;
 pub(crate) use random_access::RandomAccess;
 use read_only::ReadOnly;
 pub use thread::{Progress, in_background};
@@ -78,17 +87,24 @@ pub struct Store {
     /// Shared by the clones, which the threads of one backup or restore have.
     damage: Arc<Damage>,
     key_check: KeyCheck,
+    /// Large disks get their maps stored in pages.
+    has_pages: bool,
 }
 
 impl Store {
     /// The backups in a pool. Does no I/O.
     pub fn open(order: &PoolOrder) -> Result<Self, BackupError> {
+        let store = Self::open_for_writing(order)?;
+        Ok(if order.follow { Self { backend: Arc::new(ReadOnly(store.backend)), ..store } } else { store })
+    }
+
+    /// The same for the little that a cluster writes to a pool that it only follows: holds, claims, and backups of the VMs that it has taken over.
+    pub fn open_for_writing(order: &PoolOrder) -> Result<Self, BackupError> {
         let key = order.backup_key.as_ref().map(|key| key.expose().parse::<BackupKey>()).transpose()?;
         let backend: Arc<dyn Backend> = match &order.s3 {
             Some(bucket) => Arc::new(Bucket::new(s3::Client::new(bucket)?)),
             None => Arc::new(Directory::of(Path::new(&order.path))),
         };
-        let backend = if order.follow { Arc::new(ReadOnly(backend)) } else { backend };
         Ok(Self { cipher: key.map(|key| Arc::new(Cipher::new(&key))), ..Self::on(backend) })
     }
 
@@ -98,7 +114,13 @@ impl Store {
     }
 
     fn on(backend: Arc<dyn Backend>) -> Self {
-        Self { backend, cipher: None, damage: Arc::default(), key_check: KeyCheck::default() }
+        Self {
+            backend,
+            cipher: None,
+            damage: Arc::default(),
+            key_check: KeyCheck::default(),
+            has_pages: false,
+        }
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
@@ -138,8 +160,8 @@ impl Store {
         self.backend.refuse_full()
     }
 
-    /// The manifest of a complete backup. None: there is no such backup.
-    pub fn find(&self, backup: BackupId) -> Result<Option<Manifest>, BackupError> {
+    /// The manifest of a complete backup, without the content of its pages. None: there is no such backup.
+    pub fn find_outline(&self, backup: BackupId) -> Result<Option<Manifest>, BackupError> {
         let path = self.backend.manifest(backup);
         let found = match self.read(backup) {
             Ok(Some(other)) if other.backup.metadata.uid != backup => {
@@ -154,15 +176,18 @@ impl Store {
     }
 
     fn read(&self, backup: BackupId) -> Result<Option<Manifest>, BackupError> {
-        let Some(stored) = self.backend.read_manifest(backup)? else { return Ok(None) };
+        self.backend.read_manifest(backup)?.map(|stored| self.decode_manifest(backup, stored)).transpose()
+    }
+
+    fn decode_manifest(&self, backup: BackupId, stored: Vec<u8>) -> Result<Manifest, BackupError> {
         let damaged = |why| BackupError::Damaged { path: self.backend.manifest(backup), why };
         let bytes = self.unseal(backup.0.as_bytes(), stored).map_err(|error| damaged(error.to_string()))?;
-        Manifest::decode(&bytes).map(Some).map_err(damaged)
+        Manifest::decode(&bytes).map_err(damaged)
     }
 
     /// Gives a backup its name, once all pieces that it names are sure to stay.
     pub fn publish(&self, manifest: &Manifest, began: SystemTime) -> Result<(), BackupError> {
-        self.backend.secure(&mut manifest.digests())?;
+        self.backend.secure(&mut manifest.unsecured())?;
         // If the clock was set back, nobody knows how long it took.
         if self.backend.now()?.duration_since(began).is_ok_and(|took| took > MAKING_MAX) {
             return Err(BackupError::TooLong);
@@ -170,7 +195,9 @@ impl Store {
         let backup = manifest.backup.metadata.uid;
         let encode = || self.seal(backup.0.as_bytes(), manifest.encode()?);
         let stored = encode().map_err(BackupError::at(&self.backend.manifest(backup)))?;
-        self.backend.write_manifest(backup, &stored)
+        self.refuse_orphan(manifest)?;
+        self.backend.write_manifest(backup, &stored)?;
+        self.refuse_orphan(manifest).or_else(|error| self.remove(backup).and(Err(error)))
     }
 
     /// Removes a backup. Pieces that only it had stay for a while. It is no error if there is no such backup.

@@ -97,8 +97,17 @@ impl Store {
         disk: &StoredDisk,
         (number, digest): &(u32, Digest),
     ) -> Result<Vec<u8>, BackupError> {
-        let mut piece = self.fetch(digest)?;
-        if let Some(partial) = disk.partial.get(number) {
+        self.with_changes(disk, *number, self.fetch(digest)?)
+    }
+
+    /// A whole piece with the blocks that have changed on it.
+    pub(super) fn with_changes(
+        &self,
+        disk: &StoredDisk,
+        number: u32,
+        mut piece: Vec<u8>,
+    ) -> Result<Vec<u8>, BackupError> {
+        if let Some(partial) = disk.partial.get(&number) {
             let misfit = || BackupError::Damaged {
                 path: self.backend.piece(&partial.digest),
                 why: "it does not have the blocks that the backup lists".to_owned(),

@@ -42,7 +42,7 @@ pub(super) fn short(digest: &Digest) -> u64 {
 }
 
 impl Store {
-    fn digest(&self, data: &[u8]) -> Digest {
+    pub(super) fn digest(&self, data: &[u8]) -> Digest {
         self.cipher.as_ref().map_or_else(|| digest(data), |cipher| cipher.digest(data))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::like::Like;
 use super::piece::PIECE_BYTES;
 use super::thread::at_once;
 use super::{BackupError, Store, StoredDisk};
@@ -23,11 +24,17 @@ pub(crate) struct RandomAccess {
     store: Store,
     pub(crate) disks: Vec<StoredDisk>,
     cache: Mutex<Cache>,
+    /// An older version of the first disk.
+    like: Option<Like>,
 }
 
 impl RandomAccess {
     pub(crate) fn new(store: Store, disks: Vec<StoredDisk>) -> Self {
-        Self { store, disks, cache: Mutex::default() }
+        Self { store, disks, cache: Mutex::default(), like: None }
+    }
+
+    pub(super) fn with_like(self, like: Option<Like>) -> Self {
+        Self { like, ..self }
     }
 
     /// Reads from the disk with this index. Every piece is verified. Blocks.
@@ -62,7 +69,7 @@ impl RandomAccess {
     fn fetch(&self, key @ (disk, number): Key) -> Result<Arc<Vec<u8>>, BackupError> {
         let disk = &self.disks[disk];
         let Some(digest) = disk.piece(number) else { return Ok(Arc::default()) };
-        let piece = Arc::new(self.store.get_piece(disk, &(number, *digest))?);
+        let piece = Arc::new(self.store.piece_like(disk, &(number, *digest), self.like.as_ref())?);
         let mut cache = self.cache();
         if cache.len() == CACHED_MAX {
             cache.pop_front();

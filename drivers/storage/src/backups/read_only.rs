@@ -32,6 +32,14 @@ impl Backend for ReadOnly {
         Err(BackupError::ReadOnly)
     }
 
+    fn read_file(&self, path: &str) -> Result<Option<Vec<u8>>, BackupError> {
+        self.0.read_file(path)
+    }
+
+    fn list_files(&self, folder: &str) -> Result<Vec<String>, BackupError> {
+        self.0.list_files(folder)
+    }
+
     fn remove_file(&self, _: &str) -> Result<(), BackupError> {
         Err(BackupError::ReadOnly)
     }
@@ -65,6 +73,15 @@ impl Manifests for ReadOnly {
 
     fn write_manifest(&self, _: BackupId, _: &[u8]) -> Result<(), BackupError> {
         Err(BackupError::ReadOnly)
+    }
+
+    /// That is left to the owner.
+    fn mark_incomplete(&self, _: BackupId) -> Result<(), BackupError> {
+        Ok(())
+    }
+
+    fn vouches_for(&self, _: BackupId) -> bool {
+        false
     }
 
     fn remove(&self, _: BackupId) -> Result<(), BackupError> {

@@ -70,7 +70,11 @@ pub(super) fn stored_since(
     noted: &[Range<u64>],
     disk: &[u8],
 ) -> (StoredDisk, Vec<(u64, u32)>) {
-    let before = EarlierDisk { disk: before.clone(), changes: noted.iter().cloned().collect() };
+    let before = EarlierDisk {
+        backup: BackupId(uuid::Uuid::nil()),
+        disk: before.clone(),
+        changes: noted.iter().cloned().collect(),
+    };
     let mut found: Vec<(u64, u32)> = Vec::new();
     let read = |parts: &[(u64, u32)]| {
         found.extend(parts);
@@ -89,7 +93,7 @@ pub(super) fn restored(store: &Store, stored: &StoredDisk) -> Result<Vec<u8>, Ba
         disk[start..start + data.len()].copy_from_slice(data);
         Ok(())
     };
-    store.restore_disk(stored, write, |_| Ok(()))?;
+    store.restore_disk(stored, None, write, |_| Ok(()))?;
     Ok(disk)
 }
 

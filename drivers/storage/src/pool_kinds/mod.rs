@@ -107,10 +107,24 @@ impl Verbs {
         if !seen.is_ready() {
             return seen;
         }
+        if (order.follow || order.site.is_some()) && !order.discard.is_empty() {
+            let own = order.clone();
+            let release = move || {
+                Ok(crate::backups::Store::open_for_writing(&own)
+                    .and_then(|store| store.release(&own.discard, own.follow)))
+            };
+            match crate::durable::on_own_thread(release).await {
+                Ok(Ok(())) => seen.discarded.clone_from(&order.discard),
+                failed => {
+                    tracing::warn!(?failed, "could not remove holds or backups from a pool that sites share")
+                }
+            }
+        }
         if !order.follow {
             seen.discarded = self.pool.purge(order, removals).await;
             seen.warnings.extend(removals.warning());
-        } else if order.watch_backups {
+        }
+        if order.watch_backups {
             seen.backups_version = self.backups.version(order).await;
         }
         seen

@@ -104,9 +104,9 @@ impl Volumes {
             return disk_size::catch_up(need, &**pool, volume).await;
         }
         let writing = Box::pin(async {
-            pool.create(&draft, &source).await?;
-            if let Some(content) = content {
-                self.restore(need, disk, content, &draft, tell).await?;
+            match content {
+                Some(content) => self.restore(need, &**pool, content, &draft, tell).await?,
+                None => pool.create(&draft, &source).await?,
             }
             // The copy of a disk may be larger than asked, as the disk itself may.
             match is_copy {

@@ -3,13 +3,14 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt as _;
 
+use dunlin_drivers::qemu::DiskFile;
 use dunlin_model::capabilities::DriverName;
 use dunlin_model::vm::{BackupDisk, Disk, DiskFormat};
 use tokio_util::sync::CancellationToken;
 
 use super::firmware::Firmware;
-use super::{Need, Volume, VolumeError, Volumes};
-use crate::backups::{BackupError, Manifest, Progress, Store, StoredDisk, in_background};
+use super::{Need, Source, Volume, VolumeError, VolumeVerbs, Volumes, filled};
+use crate::backups::{BackupError, Like, Manifest, Progress, Store, StoredDisk, in_background};
 use crate::images::Tell;
 
 /// The content of a disk in a backup.
@@ -32,7 +33,8 @@ pub(super) async fn find(need: Need<'_>, disk: &Disk) -> Result<Option<Content>,
     let store = need.pools.store(&place.pool).map_err(away)?;
     let own = store.clone();
     let found =
-        in_background(&CancellationToken::new(), &|_| (), move |_: &Progress| own.find(place.uid)).await;
+        in_background(&CancellationToken::new(), &|_| (), move |_: &Progress| own.find_outline(place.uid))
+            .await;
     let failed = |source| failed(disk, from, source);
     let missing = || failed(BackupError::Missing("it is not in the storage pool".to_owned()));
     if matches!(found, Ok(None)) {
@@ -56,17 +58,26 @@ impl Content {
 }
 
 impl Volumes {
-    /// Writes the content to the file of a disk, which was just made, and gives the VM the firmware state that comes with it.
+    /// Makes the file of a disk with this content, or as one to be filled later, and gives the VM the firmware state that comes with it.
     pub(super) async fn restore(
         &self,
         need: Need<'_>,
-        disk: &Disk,
+        pool: &dyn VolumeVerbs,
         mut content: Content,
         file: &Volume,
         tell: Tell<'_>,
     ) -> Result<(), VolumeError> {
         let (firmware, store) = (content.firmware.take(), content.store.clone());
-        let restored = match (self.fill(disk, content, file, tell).await, firmware) {
+        let disk = &file.disk;
+        let written = if filled::begin(need, disk).await {
+            filled::make(file, content.size_bytes()).await
+        } else {
+            pool.create(file, &Source::Empty(content.size_bytes())).await?;
+            let like =
+                need.fills.get(&disk.name).and_then(|fill| self.earlier_file(need.pools, need.vm, fill));
+            self.write(content, like, file, tell).await
+        };
+        let restored = match (written, firmware) {
             // Before the disk has its name: from then on it is not made again.
             (Ok(()), Some(firmware)) => Box::pin(firmware.put_back(need, disk)).await,
             (filled, _) => filled,
@@ -75,25 +86,32 @@ impl Volumes {
         restored
     }
 
-    async fn fill(
+    async fn write(
         &self,
-        disk: &Disk,
         content: Content,
+        like: Option<DiskFile>,
         draft: &Volume,
         tell: Tell<'_>,
     ) -> Result<(), VolumeError> {
-        let Content { store, from, disk: stored, .. } = content;
+        let (Content { store, from, disk: mut stored, .. }, disk) = (content, &draft.disk);
         let say = |percent: u64| tell(format!("restoring disk {}: {percent}%", disk.name));
         let (mut file, sockets) = (draft.disk_file(), self.sockets());
         let work = move |progress: &Progress| {
+            store.load_map(&mut stored)?;
+            let like = like.and_then(|file| Like::open(&file, &sockets));
             let go_on = |done| progress.go_on(done, stored.size_bytes);
             if file.format == DiskFormat::Raw && file.network.is_none() {
                 let raw = OpenOptions::new().write(true).open(&file.path).map_err(BackupError::Disk)?;
-                return store.restore_disk(&stored, |offset, data| raw.write_all_at(data, offset), go_on);
+                return store.restore_disk(
+                    &stored,
+                    like.as_ref(),
+                    |offset, data| raw.write_all_at(data, offset),
+                    go_on,
+                );
             }
             file.path = std::path::absolute(&file.path).map_err(BackupError::Disk)?;
             let mut served = file.serve(true, &sockets).map_err(BackupError::Disk)?;
-            store.restore_disk(&stored, |offset, data| served.write(offset, data), go_on)?;
+            store.restore_disk(&stored, like.as_ref(), |offset, data| served.write(offset, data), go_on)?;
             served.finish().map_err(BackupError::Disk)
         };
         let done = in_background(&CancellationToken::new(), &say, work).await;

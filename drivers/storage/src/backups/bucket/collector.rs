@@ -38,7 +38,7 @@ const DATE_LAG: Duration = Duration::from_secs(2);
 pub(super) struct Lease {
     key: Option<String>,
     doomed: DoomedSet,
-    has_damage: bool,
+    pub(super) has_damage: bool,
 }
 
 /// Short digests and tags.

@@ -23,7 +23,7 @@ pub(super) struct Retention {
     /// None: the pool locks nothing, or the task makes no backup.
     pub(super) until: Option<SystemTime>,
     /// It has read a manifest whose lock ends earlier.
-    has_older_base: bool,
+    pub(super) has_older_base: bool,
     /// Pieces that an earlier backup has locked for long enough.
     inherited: HashSet<Digest>,
 }

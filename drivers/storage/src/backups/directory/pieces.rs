@@ -74,7 +74,7 @@ impl Pieces for Directory {
         let path = self.piece(digest);
         // A doomed piece has another name, and gets the old one back when it is needed again, maybe between two tries.
         for path in [&path, &doomed(&path), &path] {
-            match self.read_file(path, decode) {
+            match self.decode_file(path, decode) {
                 Err(BackupError::Gone { .. }) => {}
                 read => return read,
             }
@@ -91,7 +91,7 @@ impl Pieces for Directory {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(true),
             moved => moved.map_err(BackupError::at(found))?,
         }
-        let read = self.read_file(&aside, decode);
+        let read = self.decode_file(&aside, decode);
         if matches!(read, Err(BackupError::Damaged { .. })) {
             return Ok(true);
         }
@@ -114,7 +114,7 @@ impl Pieces for Directory {
 }
 
 impl Directory {
-    fn read_file(&self, path: &Path, decode: Decode<'_>) -> Result<Vec<u8>, BackupError> {
+    fn decode_file(&self, path: &Path, decode: Decode<'_>) -> Result<Vec<u8>, BackupError> {
         let stored = load(path).map_err(|error| self.unreadable(path, error))?;
         decode(stored).ok_or_else(|| BackupError::changed(path.to_owned()))
     }

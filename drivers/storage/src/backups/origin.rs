@@ -1,0 +1,88 @@
+//! A disk in a backup, as the origin of one that is filled while its guest runs.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use dunlin_drivers::hypervisor::Origin;
+use dunlin_drivers::qemu::DiskFile;
+use dunlin_model::Name;
+use dunlin_model::desired::{BackupPlace, PoolOrder};
+use uuid::Uuid;
+
+use super::piece::PIECE_BYTES;
+use super::{BackupError, Like, RandomAccess, Store};
+
+/// It opens the backup at the first request, and again whenever the settings of the pool change.
+pub(crate) struct BackupOrigin {
+    /// The present settings of a pool.
+    pub(crate) order_of: Box<dyn Fn(&Name) -> Option<PoolOrder> + Send + Sync>,
+    pub(crate) place: BackupPlace,
+    pub(crate) disk: Name,
+    pub(crate) hold: Option<Uuid>,
+    /// An older version of the disk, and the folder for the socket of its server.
+    pub(crate) like: Option<(DiskFile, PathBuf)>,
+    pub(crate) opened: Mutex<Option<(PoolOrder, Arc<RandomAccess>)>>,
+}
+
+impl std::fmt::Debug for BackupOrigin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "disk {} of backup {}", self.disk, self.place.uid)
+    }
+}
+
+impl BackupOrigin {
+    fn access(&self) -> io::Result<Arc<RandomAccess>> {
+        let order = (self.order_of)(&self.place.pool).filter(|order| !order.maintenance);
+        let order = order
+            .ok_or_else(|| io::Error::other(format!("pool {} is gone or in maintenance", self.place.pool)))?;
+        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_current = |had: &PoolOrder| {
+            (&had.path, &had.s3, &had.backup_key) == (&order.path, &order.s3, &order.backup_key)
+        };
+        if let Some((_, access)) = opened.as_ref().filter(|(had, _)| is_current(had)) {
+            return Ok(Arc::clone(access));
+        }
+        let access = Arc::new(self.open(&order).map_err(io::Error::other)?);
+        *opened = Some((order, Arc::clone(&access)));
+        Ok(access)
+    }
+
+    fn open(&self, order: &PoolOrder) -> Result<RandomAccess, BackupError> {
+        let (store, uid) = (Store::open(order)?, self.place.uid);
+        let missing = || BackupError::Missing(format!("the backup is not in pool {}", self.place.pool));
+        let manifest = match self.hold.map(|hold| store.held(hold, uid)).transpose()?.flatten() {
+            Some(held) => held,
+            None => store.find_outline(uid)?.ok_or_else(missing)?,
+        };
+        let mut disk = manifest.disks.into_iter().find(|disk| disk.name == self.disk).ok_or_else(missing)?;
+        store.load_map(&mut disk)?;
+        let like = self.like.as_ref().and_then(|(file, sockets)| Like::open(file, sockets));
+        Ok(RandomAccess::new(store, vec![disk]).with_like(like))
+    }
+}
+
+impl Origin for BackupOrigin {
+    fn size_bytes(&self) -> io::Result<u64> {
+        Ok(self.access()?.disks[0].size_bytes)
+    }
+
+    fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
+        self.access()?.read(0, offset, length).map_err(io::Error::other)
+    }
+
+    fn extent(&self, offset: u64, limit: u64) -> io::Result<(bool, u64)> {
+        let (access, first) = (self.access()?, offset / PIECE_BYTES);
+        let pieces = &access.disks[0].pieces;
+        let later = pieces[pieces.partition_point(|(number, _)| u64::from(*number) < first)..]
+            .iter()
+            .map(|(number, _)| u64::from(*number));
+        let run = later
+            .clone()
+            .zip(first..limit.div_ceil(PIECE_BYTES))
+            .take_while(|(number, expected)| number == expected)
+            .count() as u64;
+        let end = if run > 0 { Some(first + run) } else { later.clone().next() };
+        Ok((run > 0, end.map_or(limit, |end| limit.min(end * PIECE_BYTES))))
+    }
+}
