@@ -16,12 +16,15 @@
 
 mod guest;
 mod launch;
+mod origin;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use dunlin_model::Name;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName};
+use dunlin_model::fill::FillProgress;
 use dunlin_model::guest::{AgentCommand, GuestFacts, KeyPress, MemoryRange, Program, Ran};
 use dunlin_model::migration::Endpoint;
 use dunlin_model::snapshot::SnapshotSize;
@@ -38,6 +41,7 @@ pub use launch::{
     LaunchMode, LaunchNic, NetworkSource, OnPercent, SnapshotDisk, SnapshotFirmware, SnapshotParts,
     SnapshotSource, Terms,
 };
+pub use origin::{ORIGIN_FILE, Origin, SharedOrigin};
 
 /// Longest time that [`Hypervisor::freeze`] stops a guest's file systems. A copy of its disks begins within
 /// seconds, and programs in the guest that write have to wait until then.
@@ -236,6 +240,19 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
     async fn statistics(&self, vm: VmId) -> DriverResult<GuestStatistics> {
         let _ = vm;
         Err(DriverError::unsupported(self.name(), "statistics"))
+    }
+
+    /// Has a disk filled from its origin, at up to `max_mib_s` unless that is 0, and returns how far it is. Call it until that is 100 %,
+    /// which means that the data are durable and the disk needs no origin any more. A disk that never had one is at 100 %.
+    async fn fill_disk(
+        &self,
+        vm: VmId,
+        disk: Name,
+        origin: SharedOrigin,
+        max_mib_s: u64,
+    ) -> DriverResult<FillProgress> {
+        let _ = (vm, disk, origin, max_mib_s);
+        Ok(FillProgress::DONE)
     }
 
     /// A screenshot of the guest's display: a PNG image of at most [`PICTURE_BYTES_MAX`]. `Refused` if it has no display.

@@ -105,6 +105,7 @@ impl Fixture for Xen {
             initrd: Some(file("initrd.img")),
             nics: Vec::new(),
             layout: None,
+            origins: Default::default(),
             cpu_features: String::new(),
             level: dunlin_model::Level::OLDEST,
             devices: Vec::new(),

@@ -26,6 +26,8 @@ pub struct Launch {
     pub spec: VmSpec,
     /// Disks in the order of the spec.
     pub disks: Vec<LaunchDisk>,
+    /// The origins of those disks that are not filled yet.
+    pub origins: std::collections::BTreeMap<Name, super::SharedOrigin>,
     /// CD-ROM drives in the order of the spec.
     pub cdroms: Vec<LaunchCdrom>,
     /// File of the floppy disk. `None`: the drive is empty if the spec has one.

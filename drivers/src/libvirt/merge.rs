@@ -340,6 +340,7 @@ mod tests {
             initrd: None,
             nics: Vec::new(),
             layout: None,
+            origins: Default::default(),
             cpu_features: String::new(),
             level: dunlin_model::Level::OLDEST,
             devices: Vec::new(),

@@ -58,6 +58,7 @@ pub(crate) fn launch(at: &Path, vm: VmId) -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
+        origins: Default::default(),
         cpu_features: String::new(),
         level: dunlin_model::Level::OLDEST,
         devices: Vec::new(),

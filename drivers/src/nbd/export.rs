@@ -10,12 +10,12 @@ use super::{
 };
 
 /// Largest read, bytes: the limit that the protocol lets clients assume.
-const READ_BYTES_MAX: u32 = 32 << 20;
+pub(super) const READ_BYTES_MAX: u32 = 32 << 20;
 /// Transmission flags: there are flags, and the disk is read-only.
-const READ_ONLY: u16 = 0b11;
+pub(super) const READ_ONLY: u16 = 0b11;
 /// The reply to an option that the server does not have.
-const UNSUPPORTED: u32 = (1 << 31) + 1;
-const EINVAL: u32 = 22;
+pub(super) const UNSUPPORTED: u32 = (1 << 31) + 1;
+pub(super) const EINVAL: u32 = 22;
 
 /// Serves a disk until its client disconnects. `read` takes an offset and a length. If that fails, its error is returned and the client
 /// gets no reply.
@@ -27,7 +27,7 @@ pub async fn export<Failure, Read: Future<Output = Result<Vec<u8>, Failure>>>(
     let mut connection = Connection(BufStream::new(stream));
     // A broken connection is the client's to report.
     let Ok(()) = connection.handshake(size_bytes).await else { return Ok(()) };
-    while let Ok(Some(Request { kind, handle, offset, length })) = connection.request().await {
+    while let Ok(Some(Request { kind, handle, offset, length })) = Request::read(&mut connection.0).await {
         let is_within = length <= READ_BYTES_MAX && offset.saturating_add(length.into()) <= size_bytes;
         let (error, data) =
             if kind == READ && is_within { (0, read(offset, length).await?) } else { (EINVAL, Vec::new()) };
@@ -37,11 +37,29 @@ pub async fn export<Failure, Read: Future<Output = Result<Vec<u8>, Failure>>>(
     Ok(())
 }
 
-struct Request {
-    kind: u16,
-    handle: u64,
-    offset: u64,
-    length: u32,
+pub(super) struct Request {
+    pub(super) kind: u16,
+    pub(super) handle: u64,
+    pub(super) offset: u64,
+    pub(super) length: u32,
+}
+
+impl Request {
+    /// The next request. None: the client is done, or does not speak NBD.
+    pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Self>> {
+        let (magic, _flags, kind) =
+            (stream.read_u32().await?, stream.read_u16().await?, stream.read_u16().await?);
+        let (handle, offset, length) =
+            (stream.read_u64().await?, stream.read_u64().await?, stream.read_u32().await?);
+        if kind == WRITE {
+            skip(stream, length).await?;
+        }
+        Ok((magic == REQUEST && kind != DISCONNECT).then_some(Self { kind, handle, offset, length }))
+    }
+}
+
+async fn skip(stream: &mut (impl AsyncRead + Unpin), length: u32) -> io::Result<u64> {
+    tokio::io::copy(&mut stream.take(length.into()), &mut tokio::io::sink()).await
 }
 
 struct Connection<S>(BufStream<S>);
@@ -52,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         let _client_flags = self.0.read_u32().await?;
         while self.0.read_u64().await? == OPTION {
             let (option, length) = (self.0.read_u32().await?, self.0.read_u32().await?);
-            self.skip(length).await?;
+            skip(&mut self.0, length).await?;
             if option == EXPORT_NAME {
                 return self
                     .send(&[&size_bytes.to_be_bytes(), &READ_ONLY.to_be_bytes(), &[0; ZEROES_BYTES]])
@@ -67,23 +85,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             .await?;
         }
         Err(io::ErrorKind::InvalidData.into())
-    }
-
-    /// The next request. None: the client is done, or does not speak NBD.
-    async fn request(&mut self) -> io::Result<Option<Request>> {
-        let stream = &mut self.0;
-        let (magic, _flags, kind) =
-            (stream.read_u32().await?, stream.read_u16().await?, stream.read_u16().await?);
-        let (handle, offset, length) =
-            (stream.read_u64().await?, stream.read_u64().await?, stream.read_u32().await?);
-        if kind == WRITE {
-            self.skip(length).await?;
-        }
-        Ok((magic == REQUEST && kind != DISCONNECT).then_some(Request { kind, handle, offset, length }))
-    }
-
-    async fn skip(&mut self, length: u32) -> io::Result<u64> {
-        tokio::io::copy(&mut (&mut self.0).take(length.into()), &mut tokio::io::sink()).await
     }
 
     async fn send(&mut self, parts: &[&[u8]]) -> io::Result<()> {

@@ -10,6 +10,7 @@
 mod changes;
 mod export;
 mod greeting;
+mod origin;
 mod serve;
 mod status;
 mod zeros;
@@ -20,6 +21,7 @@ use std::io::{self, Read, Write};
 pub use changes::Changes;
 pub use export::export;
 pub(crate) use greeting::{GREETING_BYTES, info_request};
+pub(crate) use origin::OriginServer;
 pub use serve::{Access, NbdDisk, dismiss, serve, serve_named};
 pub(crate) use serve::{connect, read_changes, serve_image, serve_options};
 use status::Context;

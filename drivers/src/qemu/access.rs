@@ -89,6 +89,12 @@ impl Owner {
         let mut sets = self.new_fd_sets().await?;
         let events = super::aio_events::promise(fast_path::of(&self.site).await.aio, 1);
         let access = open(disk, read_only, events.aio, &mut sets).await?;
+        if access.origin.is_some() {
+            return Err(Fault::Refused(format!(
+                "disk {} is not completely restored, and needs a restart",
+                disk.name
+            )));
+        }
         self.pass(sets).await?;
         Ok(access)
     }

@@ -22,6 +22,8 @@ pub(super) struct Access {
     pub(super) data_file: Option<Box<Access>>,
     /// The backing file, with its format. `None`: QEMU opens the one that the file names, if any.
     pub(super) backing: Option<Box<(String, Access)>>,
+    /// The block node that stands for the backing file of a disk that is not filled yet.
+    pub(super) origin: Option<Value>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,6 +65,9 @@ impl Access {
     fn with_references(&self, mut format: Value, read_only: bool, cache: &Value) -> Value {
         if let Some(data_file) = &self.data_file {
             format["data-file"] = data_file.file_options(read_only, cache);
+        }
+        if let Some(origin) = &self.origin {
+            format["backing"] = origin.clone();
         }
         if let Some((driver, below)) = self.backing.as_deref() {
             let file = below.file_options(true, cache);

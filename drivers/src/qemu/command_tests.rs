@@ -24,6 +24,7 @@ fn launch() -> Launch {
         initrd: None,
         nics: Vec::new(),
         layout: None,
+        origins: Default::default(),
         cpu_features: String::new(),
         level: dunlin_model::Level::OLDEST,
         devices: Vec::new(),

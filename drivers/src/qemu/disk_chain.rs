@@ -9,6 +9,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Component, Path, PathBuf};
 
+use dunlin_model::Name;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::block_nodes::{Access, FileKind};
@@ -17,7 +18,7 @@ use super::caching::{self, Aio};
 use super::fault::Fault;
 use super::fd_sets::FdSets;
 use crate::disk_file::references::{Descriptor, guess_format, references};
-use crate::hypervisor::LaunchDisk;
+use crate::hypervisor::{LaunchDisk, ORIGIN_FILE};
 
 /// Most backing files below a disk: as many as libvirt allows. It also ends a chain that is a circle.
 const DEPTH_MAX: usize = 200;
@@ -36,8 +37,14 @@ pub(super) fn open(
         may_buffer: !disk.shared && !caching::bypasses(disk, false),
         aio: aio.for_disk(disk),
         is_external: disk.is_external,
+        disk: &disk.name,
     };
     Ok(chain.open_image(&disk.path, Some(disk.format.as_str()), read_only, 0)?.1)
+}
+
+/// Is this qcow2 still to be filled from its origin? Blocks.
+pub fn awaits_origin(path: &Path) -> io::Result<bool> {
+    Ok(references(&File::open(path)?, "qcow2")?.backing.as_deref() == Some(Path::new(ORIGIN_FILE)))
 }
 
 /// Opens a file as QEMU would. Blocks.
@@ -56,6 +63,7 @@ struct Chain<'a> {
     may_buffer: bool,
     aio: Aio,
     is_external: bool,
+    disk: &'a Name,
 }
 
 impl Chain<'_> {
@@ -80,6 +88,12 @@ impl Chain<'_> {
         };
         if let Some(name) = &found.data_file {
             access.data_file = Some(Box::new(self.open_part(path, name, read_only)?));
+        }
+        if depth == 0 && found.backing.as_deref() == Some(Path::new(ORIGIN_FILE)) {
+            return Ok((
+                format.to_owned(),
+                Access { origin: Some(super::origins::node(self.disk)), ..access },
+            ));
         }
         // QEMU opens a URL by itself.
         if let Some(name) = found.backing.filter(|name| !(self.is_external && is_url(name))) {

@@ -260,6 +260,19 @@ impl Hypervisor for Qemu {
         }
     }
 
+    async fn fill_disk(
+        &self,
+        vm: VmId,
+        disk: dunlin_model::Name,
+        origin: crate::hypervisor::SharedOrigin,
+        max_mib_s: u64,
+    ) -> DriverResult<dunlin_model::fill::FillProgress> {
+        match self.ask(vm, Verb::Fill(disk, origin, max_mib_s), VERB_DEADLINE).await? {
+            Answer::Fill(progress) => Ok(progress),
+            _ => Err(another("fill_disk")),
+        }
+    }
+
     async fn screenshot(&self, vm: VmId) -> DriverResult<Vec<u8>> {
         match self.ask(vm, Verb::Screenshot, VERB_DEADLINE).await? {
             Answer::Picture(png) => Ok(png),

@@ -42,7 +42,14 @@ impl GuestFiles {
     pub(super) async fn open(launch: &Launch, aio: Aio) -> Result<Self, Fault> {
         let (mut sets, mut disks) = (FdSets::default(), Vec::new());
         for disk in &launch.disks {
-            disks.push(access::open(disk, command::is_read_only(launch, disk), aio, &mut sets).await?);
+            let access = access::open(disk, command::is_read_only(launch, disk), aio, &mut sets).await?;
+            if access.origin.is_some() && !launch.origins.contains_key(&disk.name) {
+                return Err(Fault::Refused(format!(
+                    "disk {} is not completely restored, and its backup is not known",
+                    disk.name
+                )));
+            }
+            disks.push(access);
         }
         let floppy = floppy::open(launch, &mut sets).await?;
         if let Some(uefi) = launch.spec.uefi.as_ref().filter(|uefi| !uefi.vars.is_empty()) {

@@ -88,6 +88,7 @@ pub(super) struct Owner {
     pub(super) flushing: Option<JoinHandle<io::Result<()>>>,
     /// How fast the guest writes to its memory, as last measured.
     pub(super) dirty: Arc<DirtyRate>,
+    pub(super) origins: super::origins::Origins,
     /// Answers that are sent once the process has ended.
     pub(super) at_end: Vec<(Reply, Answer)>,
 }
@@ -223,6 +224,9 @@ impl Owner {
             Verb::Display => self.connect_display().await.map(Answer::Display),
             Verb::Adjust(adjustment) => self.adjust(&adjustment).await,
             Verb::MoveDisk(from, to, max_mib_s) => self.move_disk(&from, &to, max_mib_s).await,
+            Verb::Fill(disk, origin, max_mib_s) => {
+                self.fill(&disk, origin, max_mib_s).await.map(Answer::Fill)
+            }
             Verb::HoldForDisk => self.hold_for_disk().await,
             Verb::SwitchDisk => self.switch_disk().await,
             Verb::EndDiskMove => self.end_disk_move().await,

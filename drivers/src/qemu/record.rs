@@ -70,6 +70,9 @@ pub(super) struct Record {
     /// Those of these nodes on which there is a read-only view. The guest uses the view, so a mirror has to begin there too.
     #[serde(default)]
     pub(super) viewed: Vec<String>,
+    /// The disks that still read from their origins.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeSet::is_empty")]
+    pub(super) filling: std::collections::BTreeSet<Name>,
     /// The virtual sizes of the disks that a migration has to copy, bytes.
     #[serde(default)]
     pub(super) disk_bytes: BTreeMap<Name, u64>,
@@ -202,6 +205,7 @@ impl Record {
             local_disks: Vec::new(),
             shared_disks: Vec::new(),
             viewed: Vec::new(),
+            filling: Default::default(),
             disk_bytes: BTreeMap::new(),
             reboot_on_shutdown: false,
             reboots: 0,

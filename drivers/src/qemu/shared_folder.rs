@@ -5,7 +5,8 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown, fchown};
 use std::path::PathBuf;
 
 use super::record::Record;
@@ -40,6 +41,18 @@ impl SharedFolder {
         let file = options.read(true).write(true).create_new(true).mode(0o600).open(self.path.join(name))?;
         fchown(&file, self.uid, self.uid)?;
         Ok(file)
+    }
+
+    /// Creates a socket to which only QEMU can connect.
+    pub(super) fn listen(&self, name: &str) -> io::Result<tokio::net::UnixListener> {
+        self.make()?;
+        self.remove(name)?;
+        // The folder's own path may be too long for a socket.
+        let folder = File::open(&self.path)?;
+        let path = PathBuf::from(super::boot_file::path_of(folder.as_raw_fd())).join(name);
+        let listener = tokio::net::UnixListener::bind(&path)?;
+        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+        chown(&path, self.uid, self.uid).map(|()| listener)
     }
 
     /// Removes a file, if it exists.

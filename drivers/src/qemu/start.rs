@@ -25,12 +25,14 @@ use super::fault::Fault;
 use super::fd_sets::SetPaths;
 use super::fork::{Forked, GuestFiles, NewProcess};
 use super::lost_locks::LockWatch;
+use super::origins::Origins;
 use super::owner::{Ask, Owner, State};
 use super::pci::PciPorts;
 use super::process::Process;
 use super::qmp::{Event, Qmp, QmpError};
 use super::record::{Record, STALE};
 use super::save::failed;
+use super::shared_folder::SharedFolder;
 use super::{ASKS_MAX, DEATH_DEADLINE, GREETING_DEADLINE, Handle, START_DEADLINE, Site};
 use super::{
     aio_events, ceph_key, change_log, command, display_port, emulator, fast_path, incoming, machine, save,
@@ -139,6 +141,7 @@ impl PendingOwner {
             snapshot: None,
             copied_percent: 0,
             flushing: None,
+            origins: Origins::default(),
             dirty,
             at_end: Vec::new(),
         }
@@ -221,6 +224,10 @@ async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -
     // Opened before the fork, which cannot be cancelled and would hang on a network share that does not answer.
     let files = GuestFiles::open(&launch, events.aio).await?;
     *paths = files.sets.paths();
+    let (mut origins, folder) = (Origins::default(), SharedFolder::of(&pending.dir, &record));
+    for (disk, origin) in &launch.origins {
+        origins.serve(&folder, disk, Arc::clone(origin)).map_err(failed("cannot listen in", &folder.path))?;
+    }
     let new = NewProcess {
         dir: pending.dir.clone(),
         anchor: Arc::clone(&pending.anchor),
@@ -236,6 +243,7 @@ async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -
     let forked = on_own_thread(move || Ok(new.fork())).await.map_err(failed("cannot start", &binary))??;
     let cgroup = support.cgroup.clone();
     let mut owner = connect(pending, record, forked, cgroup).await?;
+    owner.origins = origins;
     owner.set_up(&launch).await?;
     Ok(owner)
 }
@@ -286,6 +294,7 @@ fn new_record(launch: &Launch) -> Result<Record, Fault> {
         local_disks: command::local_disks(launch),
         shared_disks: command::shared_disks(launch),
         viewed: command::viewed(launch),
+        filling: launch.origins.keys().cloned().collect(),
         ..Record::new(launch.vm, launch.name.clone(), launch.incarnation, command::token(launch))
     })
 }

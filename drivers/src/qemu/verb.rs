@@ -11,7 +11,8 @@ use dunlin_model::{Incarnation, Name};
 use tokio::sync::oneshot;
 
 use crate::hypervisor::{
-    Adjustment, ChangeLog, Device, DeviceName, DriverResult, Guest, LaunchDisk, SnapshotParts, Terms,
+    Adjustment, ChangeLog, Device, DeviceName, DriverResult, Guest, LaunchDisk, SharedOrigin, SnapshotParts,
+    Terms,
 };
 use crate::nbd::Changes;
 
@@ -59,6 +60,8 @@ pub(super) enum Verb {
     Adjust(Adjustment),
     /// The last value is the maximum speed, MiB/s; 0 is no limit.
     MoveDisk(PathBuf, Box<LaunchDisk>, u64),
+    /// The same limit.
+    Fill(Name, SharedOrigin, u64),
     HoldForDisk,
     SwitchDisk,
     EndDiskMove,
@@ -132,6 +135,7 @@ impl Verb {
             Self::Display => "display",
             Self::Adjust(_) => "adjust",
             Self::MoveDisk(..) => "move_disk",
+            Self::Fill(..) => "fill_disk",
             Self::HoldForDisk => "hold_for_disk",
             Self::SwitchDisk => "switch_disk",
             Self::EndDiskMove => "end_disk_move",
@@ -153,6 +157,7 @@ pub(super) enum Answer {
     Picture(Vec<u8>),
     Memory(Vec<u8>),
     Statistics(GuestStatistics),
+    Fill(dunlin_model::fill::FillProgress),
     /// A connection to the VNC server.
     Display(tokio::net::UnixStream),
     /// A connection to an NBD server with the disk.

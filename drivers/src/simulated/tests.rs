@@ -39,6 +39,7 @@ pub(super) fn launch(vm: VmId, incarnation: Incarnation, sim: SimSpec) -> Launch
         initrd: None,
         nics,
         layout: None,
+        origins: Default::default(),
         cpu_features: String::new(),
         level: dunlin_model::Level::OLDEST,
         devices: Vec::new(),

@@ -55,6 +55,7 @@ fn launch(at: &Path, vm: VmId) -> Launch {
         initrd: Some(initrd),
         nics: Vec::new(),
         layout: None,
+        origins: Default::default(),
         cpu_features: String::new(),
         level: dunlin_model::Level::OLDEST,
         devices: Vec::new(),

@@ -153,6 +153,7 @@ impl Fixture for LibvirtFixture {
             initrd: Some(files.join("initrd.img")),
             nics: Vec::new(),
             layout: None,
+            origins: Default::default(),
             cpu_features: String::new(),
             level: dunlin_model::Level::OLDEST,
             devices: Vec::new(),

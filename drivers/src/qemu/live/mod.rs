@@ -181,6 +181,7 @@ impl Fleet {
             initrd: Some(files.join("initrd.img")),
             nics: vec![LaunchNic::User],
             layout: None,
+            origins: Default::default(),
             cpu_features: String::new(),
             level: dunlin_model::Level::OLDEST,
             devices: Vec::new(),
