@@ -62,6 +62,7 @@ pub(crate) fn look(host: &Host) -> HostCapabilities {
         trouble: crate::trouble::sentence(&problems),
         problems: problems.into_keys().collect(),
         pools: host.pools.seen.borrow().clone(),
+        sites: host.pools.sites.borrow().clone(),
         transferred_volumes: host.pools.transferred.borrow().values().flat_map(BTreeMap::clone).collect(),
         distribution: dunlin_program::distribution().0.clone(),
         outdated_guests: outdated_guests(host),

@@ -69,6 +69,7 @@ fn full(vm: u128, incarnation: u64) -> Record {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        fills: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),

@@ -263,6 +263,8 @@ fn begin_tasks(host: &Arc<Host>) {
     host.spawn(pinning::run(Arc::clone(host)));
     host.spawn(guests::run(Arc::clone(host)));
     host.spawn(storage_tasks::disk_use::run(Arc::clone(host)));
+    host.spawn(storage_tasks::filling::run(Arc::clone(host)));
+    host.spawn(storage_tasks::sites::run(Arc::clone(host)));
     host.spawn(barriers::run(Arc::clone(host)));
     host.spawn(passthrough::run(Arc::clone(host)));
     host.spawn(maintenance::run(Arc::clone(host)));

@@ -25,8 +25,16 @@ use tracing::Instrument as _;
 use crate::metrics;
 
 /// Verbs that only read, and are called all the time: their success is not logged.
-const QUIET: [&str; 7] =
-    ["list", "foreign", "sample", "trim_logs", "guest_facts", "read_firmware", "firmware_modified"];
+const QUIET: [&str; 8] = [
+    "list",
+    "fill_disk",
+    "foreign",
+    "sample",
+    "trim_logs",
+    "guest_facts",
+    "read_firmware",
+    "firmware_modified",
+];
 
 /// A driver whose verbs are timed and logged.
 #[derive(Debug)]
@@ -143,6 +151,7 @@ verbs! {
     display(vm: VmId) -> Box<dyn Duplex>;
     move_disk(vm: VmId, from: PathBuf, to: LaunchDisk, max_mib_s: u64) -> ();
     hold_for_disk(vm: VmId) -> ();
+    fill_disk(vm: VmId, disk: dunlin_model::Name, origin: dunlin_drivers::hypervisor::SharedOrigin, max_mib_s: u64) -> dunlin_model::fill::FillProgress;
     switch_disk(vm: VmId) -> ();
     end_disk_move(vm: VmId) -> ();
     adopt_incarnation(vm: VmId, incarnation: Incarnation) -> ();

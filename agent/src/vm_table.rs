@@ -3,6 +3,7 @@
 //! It is in memory only, behind one lock that is never held across an await. The session, the drivers and the workers enter what they
 //! learn. The table decides nothing, but says which workers have to be woken.
 
+pub(crate) mod fills;
 mod firmware;
 mod guests;
 pub(crate) mod observe;
@@ -67,6 +68,8 @@ struct Slot {
     facts: Option<Shared<GuestFacts>>,
     /// The space of the disks that a migration would copy, as it is reported, MiB.
     taken_mib: Option<u64>,
+    /// How far the disks of the process with this incarnation are filled.
+    fills: (Incarnation, BTreeMap<Name, dunlin_model::fill::FillProgress>),
     firmware: firmware::Copies,
     /// Counts the reports on the guest, so that an older list does not undo a newer notice.
     news: u64,
@@ -127,6 +130,7 @@ impl Slot {
             guest: None,
             facts: None,
             taken_mib: None,
+            fills: Default::default(),
             firmware: firmware::Copies::default(),
             news: 0,
             desired: None,
@@ -190,7 +194,8 @@ impl Slot {
         // A VM whose disks have all moved to storage pools has none to copy, and the last measurement is out of date.
         let taken_mib = self.taken_mib.filter(|_| !seen.disk_bytes.is_empty());
         let firmware = self.copied_firmware().filter(|_| away.is_none());
-        Some(ObservedVm { guest: self.facts.clone(), taken_mib, firmware, ..seen })
+        let fills = if self.fills.0 == seen.incarnation { self.fills.1.clone() } else { BTreeMap::new() };
+        Some(ObservedVm { guest: self.facts.clone(), fills, taken_mib, firmware, ..seen })
     }
 }
 

@@ -44,6 +44,8 @@ impl Host {
             catalog: &self.vms.images(),
             disk_copies: &desired.disk_copies,
             restored: &desired.restored_disks,
+            fills: &desired.fills,
+            starts: false,
             unsure: &desired.unsure_disks,
             driver: driver.map(|driver| (driver, desired.incarnation)),
             given_up,

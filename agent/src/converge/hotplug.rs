@@ -175,6 +175,8 @@ impl Host {
             catalog: &catalog,
             disk_copies: &BTreeMap::new(),
             restored: &BTreeSet::new(),
+            fills: const { &std::collections::BTreeMap::new() },
+            starts: false,
             unsure: &BTreeSet::new(),
             driver: None,
             given_up: &given_up,

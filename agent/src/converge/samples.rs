@@ -38,6 +38,7 @@ pub(crate) fn assignment(role: Role) -> Assignment {
         pinning: Vec::new(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        fills: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: Default::default(),

@@ -279,6 +279,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     let mut networks = host.networks.managed.report();
     let mut devices = host.devices.inventory.subscribe();
     let mut transferred = host.pools.transferred.subscribe();
+    let mut sites = host.pools.sites.subscribe();
     let mut maintenance = host.maintenance_report.subscribe();
     // Sent once in every session.
     lease.mark_changed();
@@ -288,6 +289,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
     trouble.mark_changed();
     pools.mark_changed();
     transferred.mark_changed();
+    sites.mark_changed();
     networks.mark_changed();
     backups.mark_changed();
     let mut looks = interval(CAPABILITIES_INTERVAL);
@@ -321,6 +323,7 @@ async fn uplink(agent: &Agent, outgoing: &mpsc::Sender<v1::FromAgent>, mut known
             Ok(()) = trouble.changed() => other_capabilities(agent, &mut known),
             Ok(()) = pools.changed() => other_capabilities(agent, &mut known),
             Ok(()) = transferred.changed() => other_capabilities(agent, &mut known),
+            Ok(()) = sites.changed() => other_capabilities(agent, &mut known),
             Ok(()) = networks.changed() => other_capabilities(agent, &mut known),
             Ok(()) = devices.changed() => other_capabilities(agent, &mut known),
             _ = looks.tick() => other_capabilities(agent, &mut known),

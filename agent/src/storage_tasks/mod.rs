@@ -6,7 +6,9 @@
 pub(crate) mod backup_collection;
 pub(crate) mod base_collection;
 pub(crate) mod disk_use;
+pub(crate) mod filling;
 pub(crate) mod image_cache;
 pub(crate) mod pool_watch;
 pub(crate) mod record_keeping;
+pub(crate) mod sites;
 pub(crate) mod vm_backup;

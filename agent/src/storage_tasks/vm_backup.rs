@@ -83,7 +83,7 @@ async fn carry_out(
     let _turn = cancel.run_until_cancelled(turns.acquire()).await.ok_or(BackupError::Cancelled)?;
     match (&order.backup, &order.snapshot) {
         (Some(BackupOrder::Make(backup)), Some(snapshot)) => {
-            let store = store(host, &backup.spec.pool, cancel).await?;
+            let store = target(host, &backup.spec.pool, cancel).await?;
             let making = Making { host, order, backup, snapshot, store, cancel };
             match making.run().await {
                 Err(error) if making.is_interruption(&error) => {
@@ -114,7 +114,8 @@ async fn copy(
     copy: &CopyOrder,
     cancel: &CancellationToken,
 ) -> Result<BackupReport, BackupError> {
-    let stores = [store(host, &copy.from, cancel).await?, store(host, &copy.backup.spec.pool, cancel).await?];
+    let stores =
+        [store(host, &copy.from, cancel).await?, target(host, &copy.backup.spec.pool, cancel).await?];
     let report_progress = |percent: u64| {
         host.backups.tell(order.task, |report| {
             report.progress_percent = u32::try_from(percent).unwrap_or(100);
@@ -147,9 +148,12 @@ async fn check(
     };
     let (mut after, mut known) = (asked.after, Known::default());
     loop {
-        let own = store.clone();
+        let (own, listing) = (store.clone(), (order.act == Act::ListBackups).then(|| asked.clone()));
         let look = move |progress: &Progress| {
-            let checked = own.check(after, verify, &mut known, progress)?;
+            let checked = match listing {
+                Some(listing) => own.list_news(&listing, after)?,
+                None => own.check(after, verify, &mut known, progress)?,
+            };
             Ok::<_, BackupError>((checked, known))
         };
         let (checked, learned) = in_background(cancel, &say, look).await?;
@@ -197,6 +201,12 @@ async fn reclaim(
 /// The backups in a pool that this host has.
 async fn store(host: &Host, pool: &Name, cancel: &CancellationToken) -> Result<Store, BackupError> {
     when_ready(host, pool, cancel, Pools::store).await
+}
+
+/// The same for a new backup.
+async fn target(host: &Host, pool: &Name, cancel: &CancellationToken) -> Result<Store, BackupError> {
+    let store = when_ready(host, pool, cancel, Pools::writable_store).await?;
+    Ok(store.with_pages(*host.level.borrow() >= dunlin_model::Level::SITES))
 }
 
 /// Opens a pool, and waits a while for one that this host has not got yet.

@@ -248,6 +248,7 @@ async fn a_guest_that_no_set_names_is_left_alone() {
         initrd: None,
         nics: Vec::new(),
         layout: None,
+        origins: Default::default(),
         cpu_features: String::new(),
         level: dunlin_model::Level::OLDEST,
         devices: Vec::new(),

@@ -63,6 +63,7 @@ pub(crate) fn observe(
         firmware: None,
         receive: receive_of(record, guest).filter(|_| away.is_none()),
         send: guest.filter(|_| away.is_none()).and_then(|guest| send_of(record, guest)),
+        fills: Default::default(),
         unmade_disks: desired.map(|desired| unmade_disks(record, desired)).unwrap_or_default(),
         // A host that the VM has left knows its later incarnation, but not the settings of that.
         settings: record
@@ -119,6 +120,7 @@ pub(super) fn unread(
         firmware: None,
         receive: None,
         send: None,
+        fills: Default::default(),
         unmade_disks: Default::default(),
         settings: None,
     }

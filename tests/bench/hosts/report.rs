@@ -84,6 +84,7 @@ fn runs(vm: VmId, name: Name, incarnation: Incarnation) -> ObservedVm {
         firmware: None,
         receive: None,
         send: None,
+        fills: Default::default(),
         unmade_disks: Default::default(),
         settings: None,
     }

@@ -276,6 +276,7 @@ fn observed(vm: VmId, name: &Name, incarnation: Incarnation, process: Process) -
         firmware: None,
         receive: None,
         send: None,
+        fills: Default::default(),
         unmade_disks: Default::default(),
         settings: None,
     }

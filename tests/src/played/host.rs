@@ -253,6 +253,7 @@ fn observed(assignment: &Assignment, process: Process) -> ObservedVm {
         firmware: None,
         receive: None,
         send: None,
+        fills: Default::default(),
         unmade_disks: Default::default(),
         settings: None,
         process,

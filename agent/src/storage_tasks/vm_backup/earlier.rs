@@ -72,6 +72,17 @@ impl Making<'_> {
         }
     }
 
+    /// Loads what is needed of its map.
+    pub(super) async fn load_map(
+        &self,
+        earlier: Result<EarlierDisk, FullRead>,
+        size_bytes: u64,
+    ) -> Result<EarlierDisk, FullRead> {
+        let (earlier, store) = (earlier?, self.store.clone());
+        Ok(in_background(self.cancel, &|_| (), move |_: &Progress| store.earlier_disk(earlier, size_bytes))
+            .await?)
+    }
+
     /// Waits before a busy VM is asked again.
     pub(super) async fn pause(&self) -> Result<(), BackupError> {
         let pause = self.host.environment.timer.sleep(BUSY_INTERVAL);
@@ -118,11 +129,12 @@ impl Making<'_> {
             return Err(FullRead::Broken);
         }
         let store = self.store.clone();
-        let found = in_background(self.cancel, &|_| (), move |_: &Progress| store.find(earlier)).await?;
+        let found =
+            in_background(self.cancel, &|_| (), move |_: &Progress| store.find_outline(earlier)).await?;
         let manifest = found.ok_or(FullRead::Gone)?;
         refuse_other(&manifest.backup.status, &self.backup.status)?;
         let disk = manifest.disks.into_iter().find(|disk| disk.name == log.disk).ok_or(FullRead::Gone)?;
-        Ok(EarlierDisk { disk, changes: logs.read(log, self.host.volumes.sockets()).await? })
+        Ok(EarlierDisk { backup: earlier, disk, changes: logs.read(log, self.host.volumes.sockets()).await? })
     }
 
     /// After a backup its disks drop the logs of earlier ones in the same pool. If it has failed, they drop its own log. What cannot be

@@ -71,7 +71,7 @@ impl Making<'_> {
                 began => began?,
             };
             own.take_lease(uid)?;
-            Ok::<_, BackupError>((began, own.find(uid)?))
+            Ok::<_, BackupError>((began, own.find_outline(uid)?))
         };
         let (began, made) = in_background(self.cancel, &|_| (), begin).await?;
         // What an earlier attempt has stored at the last moment is replaced: the change log may have begun again since.
@@ -134,10 +134,12 @@ impl Making<'_> {
         say(0);
         let from = self.locate(disk).await?;
         let earlier = self.find_earlier(disk).await;
+        let mut served = self.open(&from).await?;
+        let earlier = self.load_map(earlier, served.size_bytes()).await;
         if let Err(reason) = &earlier {
             manifest.backup.status.read_whole.insert(disk.name.clone(), reason.to_string());
         }
-        let (mut served, earlier) = (self.open(&from).await?, earlier.ok());
+        let earlier = earlier.ok();
         let (store, name, size_bytes) = (self.store.clone(), disk.name.clone(), served.size_bytes());
         let bandwidth_mib_s = self.backup.spec.bandwidth_mib_s;
         let (is_from_process, copies_folder) = (from.source == SnapshotSource::Process, self.copies_folder());

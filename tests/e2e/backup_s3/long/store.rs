@@ -43,6 +43,7 @@ impl Site {
         store.take_lease(uid(number))?;
         let earlier = since.map(|since| store.find(uid(since))?.context("it is gone")).transpose()?;
         let earlier = earlier.map(|mut found| EarlierDisk {
+            backup: found.backup.metadata.uid,
             disk: found.disks.remove(0),
             changes: std::iter::empty().collect(),
         });
