@@ -49,7 +49,9 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
             refuse_kind(spec, Kind::Vm)?;
             kept::discard(draft, uid, spec, disk)?
         }
-        Act::CheckBackups { .. } | Act::Reclaim | Act::Recover { .. } => look_through(draft, uid, spec)?,
+        Act::CheckBackups { .. } | Act::ListBackups | Act::Reclaim | Act::Recover { .. } => {
+            look_through(draft, uid, spec)?
+        }
         Act::MaintenanceProgram => {
             return Err(Invalid::new("spec.act", "is only started by a maintenance", "maintain").into());
         }
@@ -73,6 +75,8 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::MoveImages { .. }
         | Act::AdoptVolume(_)
         | Act::Selftest(_)
+        | Act::Site(_)
+        | Act::LimitFill { .. }
         | Act::CopyVolume(_) => {
             let problem = format!("{} cannot be started as a task", spec.act.as_str());
             let allowed = "create the backup, or create or delete the snapshot";
@@ -113,7 +117,7 @@ fn look_through(draft: &mut Draft, uid: TaskId, spec: &TaskSpec) -> Result<TaskS
     let pool = draft.take::<Pool>(PoolId(spec.uid))?;
     let verb = if matches!(spec.act, Act::Recover { .. }) { PoolVerb::Recovery } else { PoolVerb::Backups };
     // A check only reads.
-    if !(pool.spec.follow && matches!(spec.act, Act::CheckBackups { .. })) {
+    if !(pool.spec.follow && matches!(spec.act, Act::CheckBackups { .. } | Act::ListBackups)) {
         pool.spec.refuse_without(verb, "name", &pool.metadata.name)?;
     }
     let (name, hosts) = (pool.metadata.name.clone(), draft.state.hosts_of_pool(&pool));

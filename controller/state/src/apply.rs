@@ -20,7 +20,7 @@ use crate::network::host_defined;
 use crate::{
     Rejected, State, act, backup, certificates, checked, cluster, consequences, disk_move, ha, holders, host,
     image, keys, maintenance, migration, notifier, plain, pool, pool_leftovers, pool_ownership,
-    recommendation, recovery, rights, standby, sweep, time_correction, token, vm, volume, workflow,
+    recommendation, recovery, rights, site, standby, sweep, time_correction, token, vm, volume, workflow,
 };
 
 /// The result of a command.
@@ -86,6 +86,7 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     standby::follow(draft, command)?;
     backup::follow(draft, command)?;
     holders::follow_volumes(draft);
+    vm::fill::release_holds(draft, command);
     if matches!(command, Command::Write { .. }) {
         consequences::warn(draft);
     }
@@ -95,8 +96,8 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
 fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     match command {
         Command::Write { write, .. } => dispatch_write(draft, write),
-        Command::FoundCluster { uid, name, controllers, level } => {
-            cluster::found(draft, *uid, name, controllers, *level)
+        Command::FoundCluster { uid, name, controllers: all, level } => {
+            cluster::found(draft, *uid, name, all, *level)
         }
         Command::SetControllers { controllers } => cluster::set_controllers(draft, controllers),
         Command::RaiseLevel { to } => cluster::raise_level(draft, *to),
@@ -108,12 +109,13 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         }
         Command::Trust(change) => change_trust(draft, change),
         Command::OpenSession { host, session, agent_version: version, capabilities } => {
-            host::open_session(draft, *host, *session, version, capabilities)
-                .map(|()| note_pools(draft, *host))
+            host::open_session(draft, *host, *session, version, capabilities)?;
+            note_pools(draft, *host)
         }
         Command::CloseSession { host, session, message } => close_session(draft, *host, *session, message),
         Command::SetCapabilities { host, session, capabilities } => {
-            host::set_capabilities(draft, *host, *session, capabilities).map(|()| note_pools(draft, *host))
+            host::set_capabilities(draft, *host, *session, capabilities)
+                .and_then(|()| note_pools(draft, *host))
         }
         Command::Strangers { host, session, found } => note_unknown_guests(draft, *host, *session, found),
         Command::BindVm { vm, generation, incarnation, host, why } => {
@@ -127,6 +129,7 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         Command::DisksUnmade { vm, disks } => vm::storage::note_unmade(draft, *vm, disks),
         Command::ForgetVm { vm } => forget_vm(draft, *vm),
         Command::Migrate { migration, event } => migration::step(draft, *migration, event),
+        Command::Site(change) => site::change(draft, change),
         Command::WorkflowFailed { task, code, message } => workflow::fail(draft, *task, *code, message),
         Command::SelftestSteps { task, kept, new } => workflow::add_steps(draft, *task, *kept, new),
         Command::Progress { task, phase, progress_percent, message, drain } => {
@@ -183,9 +186,10 @@ fn change_trust(draft: &mut Draft, change: &TrustChange) -> Result<(), Rejected>
 }
 
 /// Updates the storage pools after a host has reported what it sees of them.
-fn note_pools(draft: &mut Draft, host: HostId) {
+fn note_pools(draft: &mut Draft, host: HostId) -> Result<(), Rejected> {
     pool::note_sizes(draft, host);
     pool::settle(draft);
+    site::note_records(draft, host)
 }
 
 fn close_session(draft: &mut Draft, host: HostId, session: u64, message: &str) -> Result<(), Rejected> {
@@ -229,6 +233,7 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
         }
         Act::RemoveLeftovers { uids } => pool_leftovers::remove(draft, uid, name, spec, uids),
         Act::AdoptPool | Act::ForgetPool { .. } => pool_ownership::change(draft, uid, name, spec),
+        Act::LimitFill { bandwidth_mib_s } => vm::fill::limit(draft, (uid, name), spec, *bandwidth_mib_s),
         _ => act::create(draft, uid, name, spec),
     }
 }
@@ -239,6 +244,7 @@ fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
     crate::quota::copies::refuse(state, write)?;
     vm::protected::refuse(state, write)?;
     crate::outlived::refuse(state, write)?;
+    crate::disks::filling::refuse(state, write)?;
     match write {
         Write::CreateVm { uid, .. } | Write::AdoptVm { uid, .. } => pool::refuse_discarded(state, *uid),
         Write::CreateVms { vms } => vms.iter().try_for_each(|vm| pool::refuse_discarded(state, vm.uid)),
@@ -260,7 +266,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::UpdateVm { uid, revision, labels, spec } => vm::update(draft, *uid, *revision, labels, spec),
         Write::RenameVm { uid, revision, name } => vm::rename::rename(draft, *uid, *revision, name),
         Write::Transfer { kind, uid, project } => crate::transfer::write(draft, *kind, *uid, project),
-        Write::RestoreVm { backup, notes, write } => vm::restore(draft, *backup, notes, write),
+        Write::RestoreVm { backup, notes, fills, write } => vm::restore(draft, *backup, notes, fills, write),
         Write::WithImages { write, images } => {
             dispatch_write(draft, write).map(|()| image::delete_unused(draft, images))
         }
@@ -307,7 +313,7 @@ fn dispatch_write(draft: &mut Draft, write: &Write) -> Result<(), Rejected> {
         Write::DeleteSnapshot { uid } => vm::snapshot::delete(draft, *uid),
         Write::Object(write) => {
             host_defined::give_way(draft, write);
-            plain::write(draft, write)
+            plain::write(draft, write).map(|()| site::follow_pools(draft))
         }
         Write::Checked { expect, claim, write, .. } => {
             checked::write(draft, expect.as_ref(), claim.as_ref(), write, dispatch_write)

@@ -33,6 +33,7 @@ pub use self::attempt::snapshot_of;
 use crate::command::Command;
 use crate::draft::Draft;
 use crate::plain::Plain;
+use crate::site_records::Bar;
 use crate::state::OrderFor;
 use crate::{Rejected, State, act, disks, pool, task, vm};
 
@@ -65,7 +66,25 @@ impl Plain for Backup {
     fn check(&self, state: &State) -> Result<(), Rejected> {
         self.spec.validate()?;
         let pool = state.find::<Pool>(&self.spec.pool)?;
-        pool.spec.refuse_without(PoolVerb::Backups, "spec.pool", &self.spec.pool)?;
+        let vm = state
+            .vm_named(&self.spec.vm_name)
+            .filter(|_| self.spec.copy_of.is_none())
+            .map(|vm| vm.metadata.uid);
+        match state
+            .sites_in(pool.metadata.uid)
+            .zip(vm)
+            .map(|(sites, vm)| (sites.bar(pool, vm), sites.held(vm)))
+        {
+            Some((Some(Bar::Held(site)), _)) => {
+                let message = format!(
+                    "VM {} belongs to cluster {}, which backs it up to this pool",
+                    self.spec.vm_name, site.name
+                );
+                return Err(Rejected::new(ErrorCode::WrongState, message));
+            }
+            Some((_, 1..)) => {}
+            _ => pool.spec.refuse_without(PoolVerb::Backups, "spec.pool", &self.spec.pool)?,
+        }
         match &self.spec.copy_of {
             Some(original) => state.find::<Self>(original).map(drop),
             None => state.find::<Vm>(&self.spec.vm_name).map(drop),
@@ -80,7 +99,7 @@ impl Plain for Backup {
     }
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
-        if is_followed(state, &self.spec.pool) {
+        if is_followed(state, &self.spec.pool) && !is_own(state, self) {
             let (name, pool) = (&self.metadata.name, &self.spec.pool);
             let message = format!(
                 "backup {name} is in the followed pool {pool}: only the cluster that owns that can delete it"
@@ -93,6 +112,16 @@ impl Plain for Backup {
     fn gone(&self, draft: &mut Draft<'_>) {
         pool::discard(draft, self.metadata.uid.0, &[self.spec.pool.clone()].into());
     }
+}
+
+/// Has this cluster made it, as a follower of its pool?
+fn is_own(state: &State, backup: &Backup) -> bool {
+    backup.status.site.is_some() && backup.status.site == state.cluster().map(|cluster| cluster.metadata.uid)
+}
+
+/// Can another cluster have made or deleted it?
+fn is_foreign(state: &State, backup: &Backup) -> bool {
+    is_followed(state, &backup.spec.pool) || backup.status.site.is_some()
 }
 
 fn is_followed(state: &State, pool: &Name) -> bool {
@@ -112,9 +141,10 @@ pub(crate) fn refuse_needed(state: &State, backup: &Backup) -> Result<(), Reject
         return Err(Rejected::new(ErrorCode::InUse, message));
     }
     let Some(vm) = disks::backup_disk::awaiting(state, name) else { return Ok(()) };
+    let until = if vm.status.fills.is_empty() { "that runs" } else { "its disks are filled" };
     let message = match backup.status.project.as_ref().is_none_or(|project| *project == vm.spec.project) {
-        true => format!("backup {name} is needed by VM {} until that runs", vm.metadata.name),
-        false => format!("backup {name} is needed by a VM of another project until that runs"),
+        true => format!("backup {name} is needed by VM {} until {until}", vm.metadata.name),
+        false => format!("backup {name} is needed by a VM of another project until {until}"),
     };
     Err(Rejected::new(ErrorCode::InUse, message))
 }
@@ -125,6 +155,11 @@ fn begin(draft: &mut Draft<'_>, backup: &Backup) -> Result<(), Rejected> {
     let vm = draft.state.find::<Vm>(&backup.spec.vm_name)?.clone();
     let (vm, mut status) = describe(draft.state, vm)?;
     refuse_second(draft.state, &vm)?;
+    status.site = draft
+        .state
+        .cluster()
+        .filter(|_| is_followed(draft.state, &backup.spec.pool))
+        .map(|cluster| cluster.metadata.uid);
     status.host_name = match ahead(draft.state, &vm) {
         Some(_) => admit_waiting(draft.state, backup, &vm)?,
         None => take_snapshot(draft, backup, &vm)?,
@@ -186,7 +221,8 @@ pub(crate) fn resume(draft: &mut Draft<'_>, uid: BackupId) -> Result<(), Rejecte
         return Err(Rejected::new(ErrorCode::Unsupported, why));
     }
     let host_name = take_snapshot(draft, &backup, &vm)?;
-    let status = BackupStatus { attempt: backup.status.attempt, host_name, ..status };
+    let status =
+        BackupStatus { attempt: backup.status.attempt, site: backup.status.site, host_name, ..status };
     draft.put(Backup { status, ..backup });
     Ok(())
 }
@@ -230,6 +266,7 @@ fn describe(state: &State, vm: Vm) -> Result<(Vm, BackupStatus), Rejected> {
     if state.level() >= Level::RECORDED_SETTINGS {
         state.refuse_disk_access(&vm)?;
     }
+    disks::filling::refuse_reading(&vm)?;
     let (vm, unattached) = disks::in_process::as_it_runs(state, vm);
     let mut left_out = left_out(state, &vm)?;
     left_out
@@ -277,7 +314,10 @@ fn take_snapshot(draft: &mut Draft<'_>, backup: &Backup, vm: &Vm) -> Result<Opti
         vm_name: vm.metadata.name.clone(),
         memory: false,
         // Only if a guest agent answers: a channel for one says little.
-        quiesce: runs && vm.spec.guest_agent.is_some() && vm.status.guest.is_some(),
+        quiesce: runs
+            && vm.spec.guest_agent.is_some()
+            && vm.status.guest.is_some()
+            && !plan::is_frequent(draft.state, &backup.spec),
         copy_before_write: draft.state.can_repeat(backup),
         description: String::new(),
     };

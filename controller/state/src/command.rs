@@ -8,6 +8,7 @@ mod login;
 mod maintenance;
 mod object;
 mod rights;
+mod site;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,7 @@ pub use login::{LoginWrite, OneTimeCode, PendingLink, SecondFactor};
 pub use maintenance::{MaintenanceStep, StandbyChange, WaveHost};
 pub use object::ObjectWrite;
 pub use rights::{RightsSpec, RightsWrite};
+pub use site::SiteChange;
 pub use trust::{Ask, TrustChange};
 
 /// Position and time of a command in the log. The only clock that `apply` knows.
@@ -187,6 +189,8 @@ pub enum Command {
     Maintain { task: TaskId, step: MaintenanceStep },
     /// A step of power saving.
     Standby(StandbyChange),
+    /// A step by which a VM changes sites.
+    Site(SiteChange),
     /// Drops old ended migrations, tasks and recommendations, expired tokens and old idempotency keys, oldest first, down to their limits.
     Sweep,
 }
@@ -381,6 +385,9 @@ pub enum Write {
         backup: BackupId,
         /// What was left out or changed.
         notes: Vec<String>,
+        /// The disks that are filled while the VM runs.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        fills: BTreeMap<Name, dunlin_model::fill::Fill>,
         /// `CreateVm` or `UpdateVm`.
         write: Box<Write>,
     },
@@ -483,6 +490,8 @@ pub enum Seen {
     VolumesMade,
     /// Progress of a start ("fetching image debian").
     Doing { message: String },
+    /// How far a disk is filled from its backup.
+    Filled { disk: Name, progress: dunlin_model::fill::FillProgress },
     /// The configuration of its process. None: as in the spec.
     Built(Option<Built>),
     /// The guest agent reports changed facts. None: no guest agent answers any more.

@@ -2,6 +2,7 @@
 
 pub(crate) mod backup_disk;
 pub(crate) mod block_storage;
+pub(crate) mod filling;
 pub(crate) mod firmware;
 mod hostless;
 pub(crate) mod in_process;

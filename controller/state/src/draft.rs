@@ -126,6 +126,7 @@ impl<'a> Draft<'a> {
             protection::follow(self.state, vm);
             ports::follow(self.state, vm);
             devices::follow(vm);
+            crate::disks::filling::follow(vm);
             vm_ids::follow(self.state, vm);
             if matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) {
                 self.state.set_incarnation_in_backup(vm.metadata.uid, None);

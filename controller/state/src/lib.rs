@@ -56,11 +56,14 @@ mod quota;
 mod reason;
 pub mod recommendation;
 mod recovery;
+mod recovery_plan;
 pub mod rejected;
 pub mod reserve;
 mod restored;
 pub mod rights;
 mod rules;
+mod site;
+pub mod site_records;
 pub mod snapshot;
 mod standby;
 pub mod state;
@@ -85,6 +88,7 @@ pub use command::{Command, HaChange, MigrationEvent, NewVm, Seen, Stamp, TrustCh
 pub use lookup::Lookup;
 pub use outlived::outlived_message;
 pub use rejected::Rejected;
+pub use site::SITE_VMS_MAX;
 pub use state::{Fence, State, Typed};
 pub use trust::Trust;
 

@@ -214,7 +214,7 @@ fn of_vm(vm: &Vm) -> Vec<Lookup> {
     let in_process = vm.status.built.iter().flat_map(|built| &built.disks);
     all.extend(vm.spec.disks.iter().chain(in_process).filter_map(network_disk::lookup));
     all.extend(vm.spec.disks.iter().filter_map(|disk| disk.pool.clone()).map(Lookup::InPool));
-    all.extend(vm.status.restoring.iter().cloned().map(Lookup::Restoring));
+    all.extend(vm.status.needed_backups().cloned().map(Lookup::Restoring));
     all.extend(claims::awaited_nics(vm).into_iter().flatten().flat_map(claims::asked_by).map(Lookup::Awaits));
     all
 }

@@ -135,6 +135,10 @@ impl Plain for Pool {
 pub(crate) fn refuse_needed(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
     local::refuse_deleted(pool)?;
     let name = &pool.metadata.name;
+    if let Some(plan) = state.recovery_plans().find(|plan| plan.spec.pool == *name) {
+        let message = format!("cannot {verb} pool {name}: recovery plan {} uses it", plan.metadata.name);
+        return Err(Rejected::new(ErrorCode::InUse, message));
+    }
     if let Some(schedule) = backups::copying_schedule(state, name) {
         return Err(Rejected::new(
             ErrorCode::InUse,
@@ -151,7 +155,7 @@ pub(crate) fn refuse_needed(state: &State, pool: &Pool, verb: &str) -> Result<()
 }
 
 /// Notes when the new schedules of a pool were added, and forgets those that it has no longer.
-fn note_schedules(draft: &mut Draft<'_>, uid: PoolId) -> Result<(), Rejected> {
+pub(crate) fn note_schedules(draft: &mut Draft<'_>, uid: PoolId) -> Result<(), Rejected> {
     if draft.state.level() < Level::BACKUP_SCHEDULES {
         return Ok(());
     }

@@ -80,6 +80,8 @@ enum Line {
     Answer(String, Answer),
     Owners(Kind, Uuid, Owners),
     LastVmId(u32),
+    Sites(dunlin_model::PoolId, Arc<crate::site_records::Sites>),
+    Hold(Uuid, (VmId, dunlin_model::PoolId)),
     End { lines: u64 },
 }
 
@@ -117,6 +119,8 @@ pub fn encode(state: &State, to: &mut impl Write) -> Result<(), SnapshotError> {
         .try_for_each(|(user, factor)| put(&Line::SecondFactor(*user, factor.clone())))?;
     state.login_links.iter().try_for_each(|(hash, link)| put(&Line::LoginLink(hash.clone(), *link)))?;
     state.bearers.iter().try_for_each(|(hash, token)| put(&Line::Bearer(hash.clone(), *token)))?;
+    state.sites.iter().try_for_each(|(pool, sites)| put(&Line::Sites(*pool, Arc::clone(sites))))?;
+    state.holds.iter().try_for_each(|(hold, owner)| put(&Line::Hold(*hold, *owner)))?;
     let mut answers = state.answers.iter();
     answers.try_for_each(|(key, answer)| put(&Line::Answer(key.to_string(), answer.clone())))?;
     serde_json::to_writer(&mut *to, &Line::End { lines }).map_err(|e| SnapshotError::Write(e.into()))?;
@@ -232,6 +236,8 @@ fn take_in(state: &mut State, line: Line) -> Result<(), SnapshotError> {
         Line::Bearer(hash, token) => state.bearers.insert(hash, token),
         Line::Answer(key, answer) => state.answers.insert(&key, answer),
         Line::Owners(kind, uid, own) => crate::owners::store(state, (kind, uid), own),
+        Line::Sites(pool, sites) => state.sites.insert(pool, sites),
+        Line::Hold(hold, owner) => state.holds.insert(hold, owner),
         Line::LastVmId(id) => *state.last_vm_id = id,
         Line::End { .. } => {}
     }

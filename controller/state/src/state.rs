@@ -69,6 +69,10 @@ pub struct State {
     pub(crate) second_factors: Tracked<UserId, SecondFactor>,
     /// Login links by the SHA-256 of their token, hex.
     pub(crate) login_links: Tracked<Secret, PendingLink>,
+    /// The records of the sites, for each storage pool that has allowed failovers.
+    pub(crate) sites: Tracked<dunlin_model::PoolId, Arc<crate::site_records::Sites>>,
+    /// The holds on backups in pools, each with the VM that needs it.
+    pub(crate) holds: Tracked<Uuid, (VmId, dunlin_model::PoolId)>,
     /// API tokens by the SHA-256 of their secret, hex.
     pub(crate) bearers: Tracked<Secret, ApiTokenId>,
     /// What the VMs and volumes of each project use together. Projects without any have no entry.
@@ -388,6 +392,7 @@ impl State {
         let logins: [&mut dyn Undo; 2] = [&mut self.second_factors, &mut self.login_links];
         all.into_iter()
             .chain(logins)
+            .chain([&mut self.sites as &mut dyn Undo, &mut self.holds])
             .chain(orders.tracked())
             .chain(lookups.tracked())
             .chain(self.copies.tracked())

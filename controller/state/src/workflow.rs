@@ -1,6 +1,7 @@
 //! Starts workflows. The leader carries them out, and each of their steps is a write that is checked by itself.
 
 use dunlin_model::host::Host;
+use dunlin_model::recovery_plan::{DRILL_LABEL, SiteAction};
 use dunlin_model::selftest::{Selftest, SelftestReport};
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::Vm;
@@ -21,6 +22,16 @@ impl State {
         self.active_tasks().find_map(|task| match &task.spec.act {
             Act::Selftest(request) if name_suffix(task.metadata.uid) == suffix => Some(&**request),
             _ => None,
+        })
+    }
+
+    /// Is the VM a copy that a drill of a recovery plan has started?
+    #[must_use]
+    pub fn is_drill_copy(&self, vm: &Vm) -> bool {
+        let task = vm.metadata.labels.get(DRILL_LABEL).and_then(|uid| self.task(uid.parse().ok()?));
+        task.is_some_and(|task| {
+            matches!(task.spec.act, Act::Site(_))
+                && vm.short_name().as_str().ends_with(&name_suffix(task.metadata.uid))
         })
     }
 
@@ -53,6 +64,7 @@ pub(crate) fn start(
         let message = format!("a self-test is already running (task {})", other.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
+    refuse_second_site_task(state, spec)?;
     let scope = state.scope_of_task(spec);
     let others = state
         .active_tasks()
@@ -67,6 +79,23 @@ pub(crate) fn start(
     task.status.actor = Some(actor.clone().into());
     draft.put(task);
     Ok(())
+}
+
+/// Two failovers would race for the same VMs, and two drills for the same room.
+fn refuse_second_site_task(state: &State, spec: &TaskSpec) -> Result<(), Rejected> {
+    let sort = |spec: &TaskSpec| match &spec.act {
+        Act::Site(request) if request.action != SiteAction::Forecast => {
+            Some((spec.uid, request.action.takes_over()))
+        }
+        _ => None,
+    };
+    let Some(other) =
+        state.active_tasks().find(|task| sort(spec).is_some() && sort(&task.spec) == sort(spec))
+    else {
+        return Ok(());
+    };
+    let message = format!("task {} is doing that already; wait for it, or cancel it", other.metadata.name);
+    Err(Rejected::new(ErrorCode::WrongState, message))
 }
 
 pub(crate) fn fail(draft: &mut Draft, uid: TaskId, code: ErrorCode, message: &str) -> Result<(), Rejected> {

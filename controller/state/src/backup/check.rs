@@ -7,7 +7,7 @@ use dunlin_model::event::EventLevel;
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::{BackupId, ErrorCode, Kind, Labels, Level, Name, PoolId, TaskId, Timestamp};
 
-use super::{is_followed, named, refuse_needed};
+use super::{is_followed, is_foreign, named, refuse_needed};
 use crate::draft::Draft;
 use crate::project_identity::{assign_backup, disown_succeeded, matched_by_name};
 use crate::{Rejected, State, Typed as _, act};
@@ -35,12 +35,25 @@ pub(crate) fn checked(draft: &mut Draft<'_>, uid: TaskId, checked: &CheckedBacku
         task.status.checked = Some(one.uid);
     }
     let pool_uid = PoolId(task.spec.uid);
+    let only_lists = task.spec.act == Act::ListBackups;
     draft.put(task);
-    miss(draft, &pool, begun, checked);
+    if only_lists {
+        let gone = checked.gone.iter().filter_map(|uid| draft.state.backup(*uid));
+        let gone: Vec<_> = gone
+            .filter(|backup| backup.spec.pool == pool && is_foreign(draft.state, backup))
+            .cloned()
+            .collect();
+        gone.into_iter().for_each(|backup| lose(draft, backup));
+    } else {
+        miss(draft, &pool, begun, checked);
+    }
     if !checked.is_last {
         return Ok(());
     }
     disown_succeeded(draft);
+    if only_lists {
+        return act::progress(draft, uid, TaskPhase::Succeeded, 100, "the backups are listed", None);
+    }
     let ours = || draft.state.backups().filter(|backup| backup.spec.pool == pool);
     let damaged = ours().filter(|backup| backup.status.phase == BackupPhase::Damaged).count();
     let matched = matched_by_name(draft.state, begun);
@@ -170,8 +183,11 @@ fn adopted(
     adopted.status.phase = BackupPhase::Ready;
     assign_backup(draft.state, &mut adopted);
     draft.state.share_spec(&mut adopted.status);
-    let message = format!("VM {}: found in storage pool {pool}", adopted.spec.vm_name);
-    draft.event(EventLevel::Normal, "BackupFound", &adopted, message);
+    // Between sites that happens all the time.
+    if !draft.state.pool_named(pool).is_some_and(|pool| pool.spec.failover) {
+        let message = format!("VM {}: found in storage pool {pool}", adopted.spec.vm_name);
+        draft.event(EventLevel::Normal, "BackupFound", &adopted, message);
+    }
     draft.put(adopted.clone());
     Ok(Some(adopted))
 }
@@ -196,13 +212,19 @@ fn miss(draft: &mut Draft<'_>, pool: &Name, begun: Timestamp, checked: &CheckedB
     let later = state.objects.range(from..).map_while(|(_, object)| Backup::of(object));
     let missing: Vec<Backup> =
         later.take_while(|backup| !is_past(backup.metadata.uid)).filter(is_missing).cloned().collect();
-    for backup in missing {
-        // The owner of a followed pool deletes backups all the time.
-        if is_followed && refuse_needed(draft.state, &backup).is_ok() {
-            draft.remove(Kind::Backup, backup.metadata.uid.0);
-        } else {
-            damage(draft, backup, MISSING);
-        }
+    missing.into_iter().for_each(|backup| lose(draft, backup));
+}
+
+/// Another cluster deletes backups all the time. A hold keeps the data of one from which a disk is being filled.
+fn lose(draft: &mut Draft<'_>, backup: Backup) {
+    let user = crate::disks::backup_disk::awaiting(draft.state, &backup.metadata.name);
+    let is_held = user.is_some_and(|vm| {
+        vm.status.restoring.is_empty() && vm.status.fills.values().all(|fill| fill.hold.is_some())
+    });
+    if is_foreign(draft.state, &backup) && refuse_needed(draft.state, &backup).is_ok() {
+        draft.remove(Kind::Backup, backup.metadata.uid.0);
+    } else if !is_held {
+        damage(draft, backup, MISSING);
     }
 }
 

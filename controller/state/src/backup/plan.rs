@@ -55,6 +55,14 @@ fn expired<'a>(
     ours
 }
 
+/// Is the backup of a schedule that counts in minutes? So many freezes would disturb the guest.
+pub(super) fn is_frequent(state: &State, backup: &BackupSpec) -> bool {
+    let Some(pool) = state.pool_named(&backup.pool).filter(|_| backup.expires) else { return false };
+    let plan =
+        backup.schedule.as_ref().map_or(pool.spec.backups.as_ref(), |name| pool.spec.schedules.get(name));
+    plan.is_some_and(|plan| plan.every_min.is_some())
+}
+
 /// Will an older backup expire when this new one is complete?
 pub(super) fn replaces_another(state: &State, new: &Backup) -> bool {
     let vm = state.vm_named(&new.spec.vm_name).map(|vm| vm.metadata.uid);

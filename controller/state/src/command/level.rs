@@ -12,6 +12,7 @@ impl Command {
     pub fn level(&self) -> Level {
         match self {
             Self::Write { write, .. } => write.level(),
+            Self::Site(_) | Self::Observe { seen: Seen::Filled { .. }, .. } => Level::SITES,
             Self::Observe { seen: Seen::Built(_), .. } => Level::REBUILDING,
             Self::Observe { seen: Seen::Guest(_), .. } => Level::GUEST_AGENT,
             Self::Observe { seen: Seen::Halted { .. }, .. } => Level::HALTS,
@@ -64,6 +65,7 @@ impl Write {
             Self::CreateVms { vms } => vms.iter().map(|vm| vm.spec.level()).max().unwrap_or_default(),
             Self::CloneVm { new, .. } => new.spec.level().max(Level::CLONES),
             Self::Checked { write, .. } => write.level(),
+            Self::RestoreVm { fills, .. } if !fills.is_empty() => Level::SITES,
             Self::RestoreVm { write, .. } => write.level().max(Level::SAFE_RESTORES),
             Self::CreateMigration { spec, .. } => spec.limits.level(),
             Self::CreateImage { spec, .. } => spec.level(),

@@ -79,7 +79,11 @@ impl State {
                 "{why}; stop it first, or let a maintenance do so with --shut-down-for-maintenance"
             ));
         }
-        let stays = |vm| volume::why_one_stays(self, vm).or_else(|| super::kept::why_one_stays(self, vm));
+        let stays = |vm| {
+            Self::why_filling(vm)
+                .or_else(|| volume::why_one_stays(self, vm))
+                .or_else(|| super::kept::why_one_stays(self, vm))
+        };
         if let Some(why) = self.vm(vm).and_then(stays) {
             return Some(why);
         }

@@ -83,6 +83,7 @@ fn obstacle(state: &State, vm: &Vm, from: HostId) -> Option<String> {
         tasks.find(|task| task.spec.act.is_workflow() || matches!(task.spec.act, Act::DiscardDisk { .. }));
     task.map(|task| format!("task {} uses its disks", task.metadata.name))
         .or_else(|| volume::why_one_stays(state, vm))
+        .or_else(|| State::why_filling(vm))
 }
 
 /// Gives everything that the source had of the VM to the destination.

@@ -435,6 +435,23 @@ impl State {
                 let more = created.map(|kind| need(Verb::Create, kind)).into_iter().chain(on_vms).collect();
                 Asked { more, ..Asked::new(Verb::Operate, Kind::Host, Scope::Fleet, &spec.name) }
             }
+            Act::Site(request) => {
+                let need = |verb, kind| Need { verb, kind, scope: Scope::Fleet };
+                let created = [Kind::Project, Kind::Network, Kind::SecurityGroup, Kind::Vm]
+                    .map(|kind| need(Verb::Create, kind));
+                let changes =
+                    created.into_iter().chain([Verb::Update, Verb::Operate].map(|verb| need(verb, Kind::Vm)));
+                match request.action {
+                    dunlin_model::recovery_plan::SiteAction::Forecast => {
+                        let more = [Kind::Vm, Kind::RecoveryPlan].map(|kind| need(Verb::Read, kind)).into();
+                        Asked { more, ..Asked::fleet(Verb::Read, self, spec.kind, spec.uid) }
+                    }
+                    _ => Asked {
+                        more: changes.chain([OPERATE_HOSTS]).collect(),
+                        ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid)
+                    },
+                }
+            }
             // The image may be anybody's.
             Act::AdoptVolume(_) => {
                 Asked { more: vec![OPERATE_HOSTS], ..Asked::fleet(Verb::Update, self, spec.kind, spec.uid) }
@@ -496,7 +513,7 @@ impl State {
                 let asked = Asked::about(Verb::Create, self, Kind::Task, uid.0);
                 Asked { main: Need { kind: Kind::Image, ..asked.main }, ..asked }
             }
-            Some(task) if matches!(task.spec.act, Act::Maintain(_) | Act::Selftest(_)) => {
+            Some(task) if matches!(task.spec.act, Act::Maintain(_) | Act::Selftest(_) | Act::Site(_)) => {
                 Asked { main: OPERATE_HOSTS, ..Asked::about(Verb::Operate, self, Kind::Task, uid.0) }
             }
             Some(task) if task.spec.kind == Kind::Host || verb_of_task(task.spec.kind) == Verb::Update => {

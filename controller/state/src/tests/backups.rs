@@ -328,7 +328,7 @@ fn one(uid: BackupId, backup: Option<&Backup>, damage: &str) -> Vec<CheckedBacku
 fn found(number: u128, after: Option<BackupId>, backups: Vec<CheckedBackup>, is_last: bool) -> Command {
     Command::BackupsChecked {
         task: looking(number),
-        checked: CheckedBackups { after, backups, is_last, damage_met: None },
+        checked: CheckedBackups { after, backups, is_last, damage_met: None, gone: Vec::new() },
     }
 }
 

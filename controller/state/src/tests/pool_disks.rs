@@ -133,7 +133,7 @@ fn delete(kind: Kind, uid: Uuid) -> Write {
 fn restore(fleet: &mut Fleet) {
     back_up(fleet, FIRST);
     let write = Box::new(update(fleet, 1, &json!([from_backup("root-0badcafe")])));
-    fleet.write_ok(Write::RestoreVm { backup: FIRST, notes: Vec::new(), write });
+    fleet.write_ok(Write::RestoreVm { backup: FIRST, notes: Vec::new(), fills: Default::default(), write });
 }
 
 fn used_mib(fleet: &Fleet) -> u64 {
@@ -278,7 +278,12 @@ fn a_restored_vm_waits_for_the_removal_of_its_old_files() {
     let spec = VmSpec { power: Power::Running, ..spec(&json!([from_backup("root")])) };
     let write =
         Write::CreateVm { uid: vm_id(1), own_uid: false, name: name("vm1"), labels: Labels::new(), spec };
-    fleet.write_ok(Write::RestoreVm { backup: FIRST, notes: Vec::new(), write: Box::new(write) });
+    fleet.write_ok(Write::RestoreVm {
+        backup: FIRST,
+        notes: Vec::new(),
+        fills: Default::default(),
+        write: Box::new(write),
+    });
     refused(fleet.bind(1, 0).map(drop), "still being removed from pool gold");
 
     let mut capabilities =

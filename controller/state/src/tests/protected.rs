@@ -31,6 +31,7 @@ fn nothing_deletes_a_protected_vm_or_its_disks() {
         Write::RestoreVm {
             backup: backups::BACKUP,
             notes: Vec::new(),
+            fills: Default::default(),
             write: Box::new(update(open.clone())),
         },
         update(VmSpec { transient: true, ..protected }),

@@ -55,6 +55,7 @@ pub(crate) fn bind(
         let message = format!("VM {} has to wait: {why}", vm.metadata.name);
         return Err(Rejected::new(ErrorCode::WrongState, message));
     }
+    draft.state.refuse_claimed(&vm)?;
     draft.state.refuse_early_start(uid, &vm.spec)?;
     rules::check(draft.state, &vm, &host)?;
     check_room(draft.state, &host, held(&vm), &vm.spec.placement.resources)?;
@@ -200,6 +201,7 @@ pub(crate) fn observe(
             }
         }
         Seen::Built(built) => is_built(draft, &mut vm, built.as_ref())?,
+        Seen::Filled { disk, progress } => super::fill::note(draft, &mut vm, disk, progress),
         Seen::Guest(facts) => vm.status.guest = facts.clone().map(Into::into),
     }
     draft.put(vm);
@@ -282,12 +284,12 @@ pub(crate) fn firmware_copied(draft: &mut Draft, copied: &FirmwareCopied) -> Res
     Ok(())
 }
 
-/// A request for keys stays if the host had none to enrol.
-fn clear_boot_requests(state: &State, vm: &mut Vm) {
+/// A request for keys stays if the host had none to enrol, or the guest has only resumed.
+fn clear_boot_requests(state: &State, vm: &mut Vm, has_booted: bool) {
     let host = vm.status.host.and_then(|host| state.host(host));
     let driver = host.and_then(|host| host.status.capabilities.driver(vm.spec.driver));
     let lacks_keys = driver.is_some_and(|driver| driver.gaps.contains(Gap::SecureBoot2023.as_str()));
-    let enrol_keys = vm.spec.enrol_keys && vm.spec.has_secure_boot() && lacks_keys;
+    let enrol_keys = vm.spec.enrol_keys && vm.spec.has_secure_boot() && (lacks_keys || !has_booted);
     vm.status.firmware_reset = vm.status.firmware_reset.max(vm.spec.uefi_reset).max(vm.spec.tpm_reset);
     vm.spec = VmSpec { enrol_keys, ..VmSpec::clone(&vm.spec).without_boot_requests() }.into();
     vm.metadata.generation = vm.metadata.generation.next();
@@ -306,13 +308,13 @@ fn runs(
     vm.status.pid = pid;
     vm.status.vnc = vnc;
     // The saved memory is in use, and the disks change from now on: it must never be restored twice.
-    vm.status.saved = None;
+    let has_booted = vm.status.saved.take().is_none();
     // All its disks exist by now.
     vm.status.disk_copies.clear();
     vm.status.copy_of = None;
     vm.status.earlier_boot_disk = None;
     if before == VmPhase::Starting && vm.spec.has_boot_requests() {
-        clear_boot_requests(draft.state, vm);
+        clear_boot_requests(draft.state, vm, has_booted);
     }
     firmware::forget_copies(vm);
     keep_disks_here(vm);

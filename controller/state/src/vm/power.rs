@@ -57,6 +57,13 @@ pub(crate) fn set_power(draft: &mut Draft, uid: VmId, power: Power) -> Result<()
         want(draft, &mut vm, power)?;
     }
     if power == Power::Stopped
+        && vm.status.phase == VmPhase::Starting
+        && draft.state.level() >= Level::ADMISSION
+    {
+        // Otherwise a VM that is being resumed would end as Saved.
+        vm.status.saved = None;
+    }
+    if power == Power::Stopped
         && vm.status.phase == VmPhase::Saved
         && draft.state.level() >= Level::DROPPED_MEMORY
     {
@@ -95,6 +102,7 @@ pub(super) fn want(draft: &mut Draft, vm: &mut Vm, power: Power) -> Result<(), R
     let on = power != Power::Stopped;
     match vm.status.phase {
         VmPhase::Stopped | VmPhase::Failed | VmPhase::Saved if on => {
+            draft.state.refuse_claimed(vm)?;
             // Pending changes take over with this start, and may be the correction.
             let takes_over = vm.spec.next.is_some()
                 && vm.status.saved.is_none()

@@ -15,6 +15,7 @@ pub(crate) fn restore(
     draft: &mut Draft,
     backup: BackupId,
     notes: &[String],
+    fills: &std::collections::BTreeMap<dunlin_model::Name, dunlin_model::fill::Fill>,
     write: &Write,
 ) -> Result<(), Rejected> {
     let backup = draft.take::<Backup>(backup)?;
@@ -61,6 +62,7 @@ pub(crate) fn restore(
         ));
     }
     vm.status.restore_notes = notes.to_vec();
+    super::fill::begin(draft, &mut vm, &backup, fills)?;
     vm.note_rollback(draft.now());
     let said: String = notes.iter().flat_map(|note| [". ", note]).collect();
     let level = if notes.is_empty() { EventLevel::Normal } else { EventLevel::Warning };

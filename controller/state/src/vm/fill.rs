@@ -1,0 +1,100 @@
+//! Begins and ends the filling of disks from their backups, and the holds that keep those.
+
+use std::collections::BTreeMap;
+
+use dunlin_model::backup::Backup;
+use dunlin_model::event::EventLevel;
+use dunlin_model::fill::{Fill, FillProgress};
+use dunlin_model::task::{TaskPhase, TaskSpec};
+use dunlin_model::vm::Vm;
+use dunlin_model::{ErrorCode, Kind, Name, TaskId, VmId, bandwidth};
+
+use crate::command::{Command, Seen};
+use crate::draft::Draft;
+use crate::{Rejected, act, pool, task};
+
+pub(super) fn begin(
+    draft: &mut Draft,
+    vm: &mut Vm,
+    backup: &Backup,
+    fills: &BTreeMap<Name, Fill>,
+) -> Result<(), Rejected> {
+    let pool = draft.state.pool_named(&backup.spec.pool).map(|pool| pool.metadata.uid);
+    for fill in fills.values() {
+        bandwidth::validate("bandwidth_mib_s", fill.bandwidth_mib_s)?;
+        if let Some((hold, pool)) = fill.hold.zip(pool) {
+            draft.state.holds.insert(hold, (vm.metadata.uid, pool));
+        }
+    }
+    vm.status.fills.extend(fills.clone());
+    Ok(())
+}
+
+/// Stores what the VM's host reports.
+pub(super) fn note(draft: &mut Draft, vm: &mut Vm, name: &Name, progress: &FillProgress) {
+    let disk = vm.spec.disks.iter().find(|disk| disk.name == *name);
+    let Some(fill) = disk.and_then(|disk| Fill::of(&vm.status.fills, disk)) else { return };
+    let from = &fill.from.name;
+    if *progress == FillProgress::DONE {
+        if vm.status.fills.remove(name).is_some() {
+            draft.event(
+                EventLevel::Normal,
+                "DiskFilled",
+                &*vm,
+                format!("disk {name} is complete, and no longer needs backup {from}"),
+            );
+        }
+        return;
+    }
+    if fill.progress.problem.is_empty() && !progress.problem.is_empty() {
+        draft.event(
+            EventLevel::Warning,
+            "FillStalled",
+            &*vm,
+            format!("disk {name} cannot read backup {from}: {}", progress.problem),
+        );
+    }
+    vm.status.fills.insert(name.clone(), Fill { progress: progress.clone(), ..fill });
+}
+
+/// Changes the speed. The task has ended at once.
+pub(crate) fn limit(
+    draft: &mut Draft,
+    (uid, name): (TaskId, &Name),
+    spec: &TaskSpec,
+    bandwidth_mib_s: u64,
+) -> Result<(), Rejected> {
+    act::refuse_kind(spec, Kind::Vm)?;
+    bandwidth::validate("bandwidth_mib_s", bandwidth_mib_s)?;
+    let mut vm = draft.take::<Vm>(VmId(spec.uid))?;
+    if vm.status.fills.is_empty() {
+        return Err(Rejected::new(
+            ErrorCode::WrongState,
+            format!("no disk of VM {} is being copied from a backup", vm.metadata.name),
+        ));
+    }
+    vm.status.fills.values_mut().for_each(|fill| fill.bandwidth_mib_s = bandwidth_mib_s);
+    task::begin(draft, uid, name, TaskSpec { name: vm.metadata.name.clone(), ..spec.clone() }, None)?;
+    draft.put(vm);
+    act::progress(draft, uid, TaskPhase::Succeeded, 100, "the limit is set", None)?;
+    draft.answer(Kind::Task, uid.0);
+    Ok(())
+}
+
+/// Has the holds removed from their pools that no disk needs any more.
+pub(crate) fn release_holds(draft: &mut Draft, command: &Command) {
+    let may_end = match command {
+        Command::Observe { seen: Seen::Filled { progress, .. }, .. } => *progress == FillProgress::DONE,
+        other => matches!(other, Command::ForgetVm { .. } | Command::Sweep),
+    };
+    let state = &*draft.state;
+    let is_needed = |hold, vm: &VmId| {
+        state.vm(*vm).is_some_and(|vm| vm.status.fills.values().any(|fill| fill.hold == Some(hold)))
+    };
+    let ended = state.holds.iter().take_while(|_| may_end).filter(|(hold, (vm, _))| !is_needed(**hold, vm));
+    for (hold, pool) in Vec::from_iter(ended.map(|(hold, (_, pool))| (*hold, *pool))) {
+        draft.state.holds.remove(&hold);
+        let pools = draft.state.pool(pool).map(|pool| pool.metadata.name.clone()).into_iter().collect();
+        pool::discard(draft, hold, &pools);
+    }
+}
