@@ -19,6 +19,9 @@ use super::observed::{Observed, Sight};
 use super::progress::{host_lost, progress};
 use super::{backup_repeat, recovery};
 
+/// Most backups that an order names as known, 2 MiB. Further ones are read again at each listing.
+const LISTED_MAX: usize = 50_000;
+
 /// What a host has to know for a task about backups. None if the task is about something else, or can no longer be done.
 pub(super) fn order(state: &State, task: &Task) -> Option<(Option<SnapshotOrder>, BackupOrder)> {
     match &task.spec.act {
@@ -31,9 +34,17 @@ pub(super) fn order(state: &State, task: &Task) -> Option<(Option<SnapshotOrder>
         Act::CopyBackup { backup } => {
             Some((None, BackupOrder::Copy(state.copy_order(state.backup_named(backup)?)?)))
         }
-        Act::CheckBackups { .. } => {
+        Act::CheckBackups { .. } | Act::ListBackups => {
             let (pool, after) = (task.spec.name.clone(), task.status.checked);
-            Some((None, BackupOrder::Check(CheckOrder { pool, after })))
+            let is_known = |backup: &&Backup| {
+                backup.spec.pool == pool
+                    && backup.status.taken.is_some()
+                    && backup.status.phase != dunlin_model::backup::BackupPhase::Creating
+            };
+            let known = (task.spec.act == Act::ListBackups).then(|| {
+                state.backups().filter(is_known).take(LISTED_MAX).map(|backup| backup.metadata.uid).collect()
+            });
+            Some((None, BackupOrder::Check(CheckOrder { pool, after, known: known.unwrap_or_default() })))
         }
         Act::Reclaim => {
             let deleted = state.pool(PoolId(task.spec.uid))?.status.discard.clone();
@@ -54,7 +65,9 @@ pub(super) fn place(backup: &Backup) -> BackupPlace {
 /// The places of all backups that VMs of the host name.
 pub(super) fn places(state: &State, assignments: &[Assignment]) -> BTreeMap<Name, BackupPlace> {
     let disks = assignments.iter().flat_map(|one| &one.spec.disks);
-    let named = disks.filter_map(Disk::backup).filter_map(|from| state.backup_named(&from.name));
+    let filled = assignments.iter().flat_map(|one| one.fills.values().map(|fill| &fill.from));
+    let named =
+        disks.filter_map(Disk::backup).chain(filled).filter_map(|from| state.backup_named(&from.name));
     named.map(|backup| (backup.metadata.name.clone(), place(backup))).collect()
 }
 

@@ -166,6 +166,13 @@ impl<'a> Schedule<'a> {
         }
     }
 
+    /// Of sites that share a pool, only the one that has a VM backs it up there.
+    fn covers(&self, state: &State, vm: &Vm) -> bool {
+        let sites = state.sites_in(self.pool.metadata.uid);
+        has_data(state, vm)
+            && sites.map_or(!self.pool.spec.follow, |sites| sites.has(self.pool, vm.metadata.uid))
+    }
+
     fn has_made(&self, backup: &Backup) -> bool {
         backup.spec.expires && backup.spec.schedule == self.name
     }
@@ -249,9 +256,10 @@ impl<'a> Look<'a> {
     fn follow(&mut self, schedule: &Schedule<'a>, overdue: &mut BTreeMap<Name, String>) -> ScheduleStatus {
         let (state, mut status) = (self.state, schedule.stored.cloned().unwrap_or_default());
         let Ok(selector) = LabelSelector::parse(&schedule.plan.vms) else { return status };
-        status.selects_nothing = state.selects_no_vm(schedule.plan);
+        status.selects_nothing = !schedule.pool.spec.follow && state.selects_no_vm(schedule.plan);
         let mut before = std::mem::take(&mut status.skipped);
-        for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && has_data(state, vm)) {
+        for vm in state.vms().filter(|vm| selector.matches(&vm.metadata.labels) && schedule.covers(state, vm))
+        {
             let (name, made) = (&vm.metadata.name, schedule.recent_backups(state, vm));
             let skipped = match self.look_at(schedule, vm, &made) {
                 Standing::Served => None,
@@ -389,7 +397,7 @@ impl<'a> Look<'a> {
         let Some((pool, vm)) = self.state.pool(pool).zip(self.state.vm(vm)) else { return };
         let wanted = schedule.map_or(DEFAULT_SCHEDULE, Name::as_str);
         let Some((name, plan)) = pool.spec.plans().find(|(name, _)| name.as_str() == wanted) else { return };
-        if has_data(self.state, vm)
+        if Schedule::of(pool, &name, plan, self.now).covers(self.state, vm)
             && LabelSelector::parse(&plan.vms).is_ok_and(|selector| selector.matches(&vm.metadata.labels))
         {
             let schedule = Schedule::of(pool, &name, plan, self.now);
@@ -407,12 +415,13 @@ fn missed_turn(schedule: &Schedule<'_>, made: &[&Backup]) -> Option<String> {
 }
 
 /// Has the VM data that could be lost? Whether they can be backed up shows when that is tried.
-fn has_data(state: &State, vm: &Vm) -> bool {
+pub(super) fn has_data(state: &State, vm: &Vm) -> bool {
     let has_run = vm.status.incarnation > Incarnation::default() || !vm.status.is_new();
     let is_given =
         |disk: &Disk| matches!(disk.source, DiskSource::Volume(_) | DiskSource::Path(_) | DiskSource::Url(_));
     vm.status.phase != VmPhase::Deleting
         && state.selftest_of(vm).is_none()
+        && !state.is_drill_copy(vm)
         && vm.spec.disks.iter().any(|disk| !disk.read_only && (has_run || is_given(disk)))
 }
 

@@ -26,7 +26,8 @@ pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
             commands.extend(start(state, now, pool, Act::CheckBackups { verify: false }, &[met.0]));
         }
         if let Some(digest) = backups_version(state, pool) {
-            commands.extend(start(state, now, pool, Act::CheckBackups { verify: false }, &[digest]));
+            let act = if pool.spec.failover { Act::ListBackups } else { Act::CheckBackups { verify: false } };
+            commands.extend(start(state, now, pool, act, &[digest]));
         }
         let due = pool.spec.verify.as_ref().map(|timetable| timetable.due_since(now));
         if let Some(due) = due.filter(|_| due > pool.status.verified) {
@@ -35,9 +36,15 @@ pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
     }
 }
 
+/// Does another cluster make backups in the pool?
+pub(super) fn is_watched(state: &State, pool: &Pool) -> bool {
+    let mut others = state.sites_in(pool.metadata.uid).into_iter().flat_map(|sites| sites.others.values());
+    pool.spec.follow || others.any(|site| site.claims.values().any(|claim| claim.held > 0))
+}
+
 /// What the keeper of a followed pool reports of its list of backups.
 fn backups_version(state: &State, pool: &Pool) -> Option<u64> {
-    let keeper = state.host(pool.status.keeper.filter(|_| pool.spec.follow)?)?;
+    let keeper = state.host(pool.status.keeper.filter(|_| is_watched(state, pool))?)?;
     u64::from_str_radix(&keeper.status.capabilities.pools.get(&pool.metadata.name)?.backups_version, 16).ok()
 }
 

@@ -57,6 +57,7 @@ pub(super) fn runs(number: u64, incarnation: u64) -> ObservedVm {
         firmware: None,
         receive: None,
         send: None,
+        fills: Default::default(),
         unmade_disks: Default::default(),
         settings: None,
     }

@@ -88,6 +88,7 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             | Object::Cluster(_)
             | Object::Event(_)
             | Object::FloatingAddress(_)
+            | Object::RecoveryPlan(_)
             | Object::Notifier(_)
             | Object::Project(_)
             | Object::Recommendation(_)

@@ -34,6 +34,19 @@ pub fn desired_set(state: &State, observed: &Observed, host: HostId, now: Timest
     let Sight::Seen(view) = observed.sight(state, host) else { return None };
     let (mut acts, pools) = (acts(state, host), pools(state, host));
     let mut assignments = assignments(state, view, host, &acts, now);
+    // A start from before a power cut must not overtake the claims of another site.
+    assignments.retain(|one| {
+        let is_new = |vm: &&Vm| {
+            vm.status.phase == VmPhase::Starting && view.vm(one.vm).is_none_or(|seen| !has_process(seen))
+        };
+        let vm = matches!(one.role, Role::Run { .. })
+            .then(|| state.site_pools().next().and(state.vm(one.vm)))
+            .flatten()
+            .filter(is_new);
+        vm.is_none_or(|vm| {
+            state.site_bar(one.vm).is_none() && super::site::unread_claims(state, observed, vm).is_none()
+        })
+    });
     let images = images(state, host, &assignments);
     let volumes = volumes(state, host, &assignments, &acts);
     let volumes = volume_names::use_host_names(state, (&mut assignments, &mut acts), volumes);
@@ -167,6 +180,7 @@ fn unknown(seen: &ObservedVm) -> Assignment {
         ha: HaOrder::default(),
         made_disks: Default::default(),
         carried_volumes: Default::default(),
+        fills: Default::default(),
         repeated_changes: 0,
         earlier_boot_disk: None,
         kept_in_pools: BTreeMap::new(),
@@ -224,6 +238,7 @@ fn known(
             .clone()
             .filter(|_| matches!(role, Role::Receive { .. } | Role::Run { restore_from: Some(_), .. })),
         repeated_changes: vm.status.repeated_changes,
+        fills: vm.status.fills.clone(),
         earlier_boot_disk: vm.status.earlier_boot_disk.clone().filter(|disk| still_has(vm, disk)),
         kept_in_pools: vm.status.kept_in_pools.clone(),
         drop_saved: seen.is_some_and(|seen| has_unwanted_memory(vm, seen)),
@@ -538,7 +553,10 @@ fn pools(state: &State, host: HostId) -> BTreeMap<Name, PoolOrder> {
         adopt: pool.status.prepared_by.is_none() && (pool.spec.adopt || pool.status.readopting),
         readopt: pool.status.readopting,
         follow: pool.spec.follow,
-        watch_backups: pool.spec.follow && pool.status.keeper == Some(host),
+        site: state.sites_in(pool.metadata.uid).map(|sites| dunlin_model::site_record::SiteOrder {
+            record: (pool.status.keeper == Some(host)).then(|| sites.own.clone()),
+        }),
+        watch_backups: super::backup_upkeep::is_watched(state, pool) && pool.status.keeper == Some(host),
         // Later a missing directory means that its storage is not mounted.
         create: pool.status.prepared_by.is_none()
             && !pool.status.readopting

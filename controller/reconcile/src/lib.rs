@@ -57,6 +57,7 @@ pub(crate) mod record;
 mod recovery;
 #[cfg(test)]
 mod restore_tests;
+mod site;
 mod snapshot;
 #[cfg(test)]
 mod snapshot_tests;

@@ -68,6 +68,7 @@ impl Memory {
             self.tidied = now;
             after_restore::step(state, observed, &mut commands);
             backup_upkeep::step(state, now, &mut commands);
+            crate::site::step(state, now, &mut commands);
             if state.needs_sweep(now) {
                 commands.push(Command::Sweep);
             }
@@ -76,6 +77,7 @@ impl Memory {
             self.planned = now;
             self.backups = backup_plan::step(state, now, &mut commands);
             image::step(state, now, &mut commands);
+            crate::site::survey(state, now, &mut commands);
         } else if tidies {
             self.backups.step(state, now, &mut commands);
         }

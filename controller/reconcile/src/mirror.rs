@@ -125,7 +125,7 @@ pub(crate) fn to_be_started<'a>(state: &State, vm: &'a Vm) -> Cow<'a, Vm> {
         vm.status.saved = None;
         return Cow::Owned(vm);
     }
-    let backups = vm.status.restoring.iter().filter_map(|name| state.backup_named(name));
+    let backups = vm.status.needed_backups().filter_map(|name| state.backup_named(name));
     let mut pools: BTreeSet<Name> = backups.map(|backup| backup.spec.pool.clone()).collect();
     if vm.status.is_new() {
         pools.extend(image_pools(state, vm));

@@ -174,7 +174,9 @@ fn explain_busy(
 /// Why a VM must not start now, however much room there is: reason and message.
 pub(crate) fn obstacle(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
     let lost = state.lost(vm).map(|lost| (LOST_WITH_HOST.to_owned(), lost.join("; ")));
-    lost.or_else(|| objection(state, observed, vm)).or_else(|| maintenance(state, vm))
+    lost.or_else(|| objection(state, observed, vm))
+        .or_else(|| maintenance(state, vm))
+        .or_else(|| crate::site::unread_claims(state, observed, vm))
 }
 
 /// Reason and message if a storage pool that the VM needs is in maintenance.

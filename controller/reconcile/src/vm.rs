@@ -1,5 +1,6 @@
 //! What follows from the hosts' reports for each VM. During Switching, the migration of a VM decides that.
 
+use dunlin_model::fill::{Fill, FillProgress};
 use dunlin_model::guest::GuestFacts;
 use std::collections::BTreeSet;
 
@@ -13,6 +14,9 @@ use dunlin_state::{Command, Seen, State};
 use super::observed::{HostView, Observed, Sight, has_process};
 use super::unknown_guests::{is_abandoned_copy, is_newer_than_backup};
 use super::volume_names;
+
+/// Progress of a disk that is worth a write.
+const FILL_STEP_PERCENT: u32 = 5;
 
 /// Checks these VMs.
 pub(super) fn step(state: &State, observed: &Observed, vms: &BTreeSet<VmId>, commands: &mut Vec<Command>) {
@@ -89,6 +93,7 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
         }
         return;
     };
+    filled(state, vm, seen).for_each(&mut say);
     let (pid, vnc) = (seen.pid, seen.vnc.clone());
     let moved = vm.status.pid != pid || vm.status.vnc != vnc;
     let moves = has_moving_disk(state, vm);
@@ -133,6 +138,23 @@ fn bound(state: &State, observed: &Observed, vm: &Vm, commands: &mut Vec<Command
         | Process::Unknown { .. }
         | Process::Outgoing => {}
     }
+}
+
+/// The news about disks that are being filled. Progress goes to the log in steps.
+fn filled<'a>(state: &State, vm: &'a Vm, seen: &'a ObservedVm) -> impl Iterator<Item = Seen> + 'a {
+    let is_up =
+        matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused) && state.level() >= Level::SITES;
+    let mark = |progress: &FillProgress| (progress.percent / FILL_STEP_PERCENT, progress.problem.is_empty());
+    let is_news = move |(disk, progress): &(&Name, &FillProgress)| {
+        let known = vm.status.fills.get(*disk).map_or(mark(&FillProgress::DONE), |fill| mark(&fill.progress));
+        let has_disk =
+            vm.spec.disks.iter().any(|own| own.name == **disk && Fill::of(&vm.status.fills, own).is_some());
+        is_up && has_disk && known != mark(progress)
+    };
+    seen.fills
+        .iter()
+        .filter(is_news)
+        .map(|(disk, progress)| Seen::Filled { disk: disk.clone(), progress: progress.clone() })
 }
 
 /// Is the VM paused only until its lease daemon guards it? It has not started before its vCPUs run.

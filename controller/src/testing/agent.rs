@@ -296,6 +296,7 @@ fn outcome(desired: &DesiredSet, before: &BTreeMap<VmId, ObservedVm>) -> BTreeMa
             firmware: None,
             receive: None,
             send: None,
+            fills: Default::default(),
             unmade_disks: Default::default(),
             settings: None,
         };

@@ -148,7 +148,7 @@ writes! {
     }
     RestoreRequest(asked) {
         let (name, pool) = (read(asked.name, "name")?, read(asked.pool, "pool")?);
-        Ask::Restore(Restore { vm: asked.vm, backup: asked.backup, name, pool, labels: asked.labels })
+        Ask::Restore(Restore { vm: asked.vm, backup: asked.backup, name, pool, labels: asked.labels, instant_mib_s: asked.instant.then_some(asked.bandwidth_mib_s), relocation: None })
     }
     StartTaskRequest(asked) {
         Ask::StartTask { kind: read(asked.kind, "kind")?, name: asked.name, act: read(asked.act, "act")? }
@@ -229,9 +229,10 @@ pub(super) async fn send(
             sent!(adopt, AdoptRequest { name, host, rename, project })
         }
         Ask::Release { vm } => sent!(release, ReleaseRequest { vm }),
-        Ask::Restore(Restore { vm, backup, name, pool, labels }) => {
+        Ask::Restore(Restore { vm, backup, name, pool, labels, instant_mib_s, relocation: _ }) => {
+            let (instant, bandwidth_mib_s) = (instant_mib_s.is_some(), instant_mib_s.unwrap_or(0));
             let [name, pool] = [name, pool].map(|one| one.map(|one| one.to_string()));
-            sent!(restore, RestoreRequest { vm, backup, name, pool, labels })
+            sent!(restore, RestoreRequest { vm, backup, name, pool, labels, instant, bandwidth_mib_s })
         }
         Ask::StartTask { kind, name, act } => {
             sent!(start_task, StartTaskRequest { kind: kind.to_wire(), name, act: act.to_wire() })

@@ -127,13 +127,27 @@ pub(super) struct RestoreBody {
     /// Labels of the VM, besides those that it has or, if it is created, had in the backup.
     #[serde(default)]
     labels: Labels,
+    /// Let the VM start at once, and fill its disks while it runs. `status.fills` shows how far that is.
+    #[serde(default)]
+    instant: bool,
+    /// Maximum speed of that for each disk, MiB/s. The default is no limit.
+    #[serde(default)]
+    bandwidth_mib_s: u64,
 }
 
 pub(super) fn restore(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
     Box::pin(async move {
         let dry_run = incoming.flag(&DRY_RUN)?;
-        let RestoreBody { backup, name, pool, labels } = incoming.body().await?;
-        let ask = Ask::Restore(Restore { vm: incoming.name(), backup, name, pool, labels });
+        let RestoreBody { backup, name, pool, labels, instant, bandwidth_mib_s } = incoming.body().await?;
+        let ask = Ask::Restore(Restore {
+            vm: incoming.name(),
+            backup,
+            name,
+            pool,
+            labels,
+            instant_mib_s: instant.then_some(bandwidth_mib_s),
+            relocation: None,
+        });
         shown(writing(rest, &mut incoming, dry_run, ask)?.await?)
     })
 }

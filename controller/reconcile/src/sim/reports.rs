@@ -53,6 +53,7 @@ impl Host {
             firmware: None,
             receive,
             send,
+            fills: Default::default(),
             unmade_disks: Default::default(),
             settings: None,
         }

@@ -188,6 +188,11 @@ fn task(act: &Act) -> Description {
         Act::Selftest(request) => {
             request.drill.as_ref().map(|host| format!("with a drill on host {host}")).unwrap_or_default()
         }
+        Act::Site(request) => format!("{:?} {}", request.action, listed(request.vms.iter()))
+            .to_lowercase()
+            .trim_end()
+            .to_owned(),
+        Act::LimitFill { bandwidth_mib_s } => format!("to {bandwidth_mib_s} MiB/s"),
         Act::Recover { vms, .. } => listed(vms.iter()),
         Act::RemoveLeftovers { uids } => listed(uids.iter()),
         _ => String::new(),

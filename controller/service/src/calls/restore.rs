@@ -6,6 +6,7 @@
 
 mod disks;
 mod identity;
+mod relocation;
 mod settings;
 
 use dunlin_model::backup::{Backup, BackupPhase, BackupStatus};
@@ -15,6 +16,7 @@ use dunlin_state::rights::Grants;
 use dunlin_state::{Lookup, State, Write};
 use uuid::Uuid;
 
+pub use self::relocation::{Purpose, Relocation};
 use super::names::{OF_OWNER, find};
 use crate::{fault, mint};
 
@@ -34,6 +36,10 @@ pub struct Restore {
     pub pool: Option<Name>,
     /// Labels of the VM, in addition to those that it has. A new VM has those from the backup.
     pub labels: Labels,
+    /// The disks are filled while the VM runs, each at up to so many MiB/s unless that is 0. None: before it starts.
+    pub instant_mib_s: Option<u64>,
+    /// Set by the workflows of sites, never by a user.
+    pub relocation: Option<Box<Relocation>>,
 }
 
 /// One restore, while its write is made.
@@ -75,16 +81,38 @@ pub(super) fn write(asked: &Restore, key: &str, state: &State, grants: &Grants) 
         refuse_foreign(state, vm, backup)?;
         refuse_running(vm)?;
     }
-    let mut plan = Plan { state, grants, asked, backup, then, now, notes: Vec::new() };
+    let relocated =
+        asked.relocation.as_ref().map(|relocation| relocation.spec(state, backup, then, now)).transpose()?;
+    let mut plan = Plan {
+        state,
+        grants,
+        asked,
+        backup,
+        then: relocated.as_ref().unwrap_or(then),
+        now,
+        notes: Vec::new(),
+    };
     let mut write = match now {
         Some(vm) => plan.put_back(vm),
         None => plan.await_search().map(|()| plan.make())?,
     };
     if plan.can_tell() {
-        write = plan.with_left_out_disks(write);
-        write = Write::RestoreVm { backup: backup.metadata.uid, notes: plan.notes, write: Box::new(write) };
+        write = match &asked.relocation {
+            Some(relocation) => plan.relocated(relocation, write)?,
+            None => plan.with_left_out_disks(write),
+        };
+        let fills = plan.fills(&write);
+        write = Write::RestoreVm {
+            backup: backup.metadata.uid,
+            notes: plan.notes,
+            fills,
+            write: Box::new(write),
+        };
     }
-    let asked = mint::sha256_hex(&format!("restore {asked:?}"));
+    // As older releases wrote it, since a request may be repeated during an upgrade.
+    let asked = mint::sha256_hex(
+        &format!("restore {asked:?}").replace(", instant_mib_s: None, relocation: None", ""),
+    );
     Ok(Write::Checked { expect: None, claim: None, asked, write: Box::new(write) })
 }
 

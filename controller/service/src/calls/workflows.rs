@@ -11,6 +11,7 @@ mod image;
 mod image_move;
 mod import;
 mod selftest;
+mod site;
 mod steps;
 pub(super) mod template;
 mod volume;
@@ -67,6 +68,7 @@ pub(super) async fn rehearse(
         Act::MoveImages { pool } => image_move::rehearse(&rehearsal, (*kind, name), pool),
         Act::AdoptVolume(new) => volume_adoption::rehearse(&rehearsal, name, new).await,
         Act::Selftest(request) => selftest::rehearse(node, request).await,
+        Act::Site(request) => site::rehearse(node, (*kind, name), request),
         _ => Ok(()),
     }
 }
@@ -133,6 +135,7 @@ async fn clean_up(steps: &Steps) {
     loop {
         let result = match steps.task.spec.act {
             Act::Selftest(_) => Box::pin(selftest::clean_up(steps)).await,
+            Act::Site(_) => Box::pin(site::clean_up(steps)).await,
             _ => steps.clean_up().await,
         };
         let Err(fault) = result else { return };
@@ -141,15 +144,15 @@ async fn clean_up(steps: &Steps) {
     }
 }
 
-/// Cleans up after self-tests that have ended without doing so, as a restore of the cluster ends them.
+/// Cleans up after self-tests and drills that have ended without doing so, as a restore of the cluster ends them.
 async fn clean_up_ended(node: Arc<Node>, term: u64) {
     let view = node.replica.read();
-    let ended = view
-        .tasks()
-        .filter(|task| matches!(task.spec.act, Act::Selftest(_)) && task.status.phase.is_terminal());
+    let ended = view.tasks().filter(|task| {
+        matches!(task.spec.act, Act::Selftest(_) | Act::Site(_)) && task.status.phase.is_terminal()
+    });
     let left: Vec<_> = ended
         .map(|task| Steps::new(Arc::clone(&node), term, task.clone()))
-        .filter(selftest::is_left)
+        .filter(|steps| selftest::is_left(steps) || site::is_left(steps))
         .collect();
     drop(view);
     for steps in left {
@@ -160,6 +163,11 @@ async fn clean_up_ended(node: Arc<Node>, term: u64) {
 async fn end(steps: &Steps, result: &Result<String, Stop>) -> Result<(), Fault> {
     match steps.task.spec.act {
         Act::Selftest(_) => selftest::end(steps, result).await,
+        Act::Site(_) if matches!(result, Err(Stop::Cancelled)) => {
+            steps
+                .progress(dunlin_model::task::TaskPhase::Cancelled, 0, "VMs that were taken over stay here")
+                .await
+        }
         _ => steps.end(result).await,
     }
 }
@@ -168,6 +176,9 @@ async fn end(steps: &Steps, result: &Result<String, Stop>) -> Result<(), Fault> 
 async fn attempt(steps: &Steps) -> Result<String, Stop> {
     if let Act::Selftest(request) = &steps.task.spec.act {
         return Box::pin(selftest::run(steps, request)).await;
+    }
+    if let Act::Site(request) = &steps.task.spec.act {
+        return Box::pin(site::run(steps, request)).await;
     }
     if !steps.has_result() {
         steps.check_cancelled()?;

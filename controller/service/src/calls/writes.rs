@@ -195,7 +195,7 @@ impl Ask {
     }
 
     /// The command for the request.
-    fn write(
+    pub(super) fn write(
         &self,
         caller: &Caller,
         options: &WriteOptions,

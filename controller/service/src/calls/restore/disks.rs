@@ -1,6 +1,9 @@
 //! The disks of a restored VM: new ones for those in the backup, and those that the backup left out, as far as the VM can have them again.
 
+use std::collections::BTreeMap;
+
 use dunlin_model::capabilities::HostPool;
+use dunlin_model::fill::Fill;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::vm::{BackupDisk, Disk, DiskFormat, DiskSource, Vm, VmSpec};
@@ -58,6 +61,31 @@ impl Plan<'_> {
             });
         }
         disks
+    }
+
+    /// How the new disks are filled while the VM runs, if that is asked for.
+    pub(super) fn fills(&mut self, write: &Write) -> BTreeMap<Name, Fill> {
+        let (Some(bandwidth_mib_s), Write::CreateVm { spec, .. } | Write::UpdateVm { spec, .. }) =
+            (self.asked.instant_mib_s, write)
+        else {
+            return BTreeMap::new();
+        };
+        let is_followed = self.state.pool_named(&self.backup.spec.pool).is_some_and(|pool| pool.spec.follow);
+        let present = self.now.map_or(&[][..], |vm| &vm.spec.disks);
+        let mut fills = BTreeMap::new();
+        for disk in spec.disks.iter().filter(|disk| present.iter().all(|had| had.name != disk.name)) {
+            let Some(from) = disk.backup().cloned() else { continue };
+            if !self.state.can_fill(spec, disk) {
+                self.note(format!(
+                    "disk {} is written before the start, since it is no qcow2 file",
+                    disk.name
+                ));
+            }
+            let like = present.iter().find(|had| had.is_own() && had.stem() == disk.stem()).cloned();
+            let hold = (is_followed || self.backup.status.site.is_some()).then(mint::uuid);
+            fills.insert(disk.name.clone(), Fill { bandwidth_mib_s, like, hold, ..Fill::new(from) });
+        }
+        fills
     }
 
     /// The new disk that the backup of this one is written to. None: the backup left it out.
@@ -173,6 +201,7 @@ impl Plan<'_> {
         let tried = Write::RestoreVm {
             backup: self.backup.metadata.uid,
             notes: Vec::new(),
+            fills: Default::default(),
             write: Box::new(write.clone()),
         };
         let stamp = Stamp { index: self.state.index() + 1, time: self.state.time() };

@@ -197,6 +197,8 @@ fn asked() -> Restore {
         name: None,
         pool: None,
         labels: Labels::new(),
+        instant_mib_s: None,
+        relocation: None,
     }
 }
 

@@ -14,6 +14,7 @@ impl Ask {
             Self::Create(object) | Self::Update(object) => object.level(),
             Self::CloneVm { .. } => Level::CLONES,
             Self::Transfer { .. } => Level::TRANSFERS,
+            Self::Restore(request) if request.instant_mib_s.is_some() => Level::SITES,
             Self::Restore(_) => Level::BACKUPS,
             Self::StartTask { kind, act, .. } => act.level().max(since(*kind)),
             Self::Delete(asked) if asked.is_of_template() => Level::WORKFLOWS,

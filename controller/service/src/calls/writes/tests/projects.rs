@@ -112,7 +112,15 @@ fn with_strict_projects_a_found_backup_joins_a_project_only_with_its_vm() {
     let [mut recovered, mut restored, mut lenient] = [new.clone(), new.clone(), new];
     recovered_project(&mut recovered);
     let (vm, backup) = ("lab/web".to_owned(), "latest".to_owned());
-    let restore = Ask::Restore(Restore { vm, backup, name: None, pool: None, labels: [].into() });
+    let restore = Ask::Restore(Restore {
+        vm,
+        backup,
+        name: None,
+        pool: None,
+        labels: [].into(),
+        instant_mib_s: None,
+        relocation: None,
+    });
     restored.request(&admin(Some("lab")), restore).unwrap();
     assert_eq!(restored.state.vm_named(&name("web")).unwrap().spec.project, name("lab"));
     set_strict(&mut lenient, false);
@@ -132,7 +140,15 @@ fn a_project_gets_only_the_backups_of_the_last_tenant_of_its_name() {
     let second = add_tenant(&mut lost, "second");
     let restore = |backup: &str| {
         let (vm, backup) = ("web".to_owned(), backup.to_owned());
-        let request = Restore { vm, backup, name: Some(name("copy")), pool: None, labels: [].into() };
+        let request = Restore {
+            vm,
+            backup,
+            name: Some(name("copy")),
+            pool: None,
+            labels: [].into(),
+            instant_mib_s: None,
+            relocation: None,
+        };
         lost.write_for(&admin(Some("lab")), Ask::Restore(request)).is_ok()
     };
     assert_eq!(["first", "second"].map(restore), [false, true]);

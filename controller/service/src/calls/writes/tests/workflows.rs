@@ -218,6 +218,8 @@ pub(super) fn restore(turn: &mut Turn<'_>) -> Done {
         name: dice.one_in(3).then(|| any(dice, &VMS)),
         pool: dice.one_in(4).then(|| any(dice, &["p2", "local"])),
         labels: Labels::new(),
+        instant_mib_s: dice.one_in(2).then_some(0),
+        relocation: None,
     };
     turn.step.named.extend(now.map(|vm| vm.metadata.uid.0));
     turn.step.meant = Meant::Machine;

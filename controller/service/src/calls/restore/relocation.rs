@@ -1,0 +1,129 @@
+//! Restores a VM at another site: on the networks and pools of that, and as the same machine unless it is for a drill.
+
+use std::collections::BTreeMap;
+
+use dunlin_model::backup::Backup;
+use dunlin_model::local_pool::is_local;
+use dunlin_model::pool_kind::PoolVerb;
+use dunlin_model::vm::{Nic, NicNetwork, Vm, VmSpec};
+use dunlin_model::{ErrorCode, Fault, Labels, Name, VmId};
+use dunlin_state::{State, Write};
+
+use super::Plan;
+use crate::mint;
+
+/// How a VM is fitted to this site.
+#[derive(Clone, Debug)]
+pub struct Relocation {
+    /// The network here for each one there.
+    pub networks: BTreeMap<Name, Name>,
+    /// The same for storage pools.
+    pub pools: BTreeMap<Name, Name>,
+    /// What it is restored for.
+    pub purpose: Purpose,
+}
+
+/// What a VM is restored for.
+#[derive(Clone, Debug)]
+pub enum Purpose {
+    /// To take it over.
+    Failover,
+    /// The same in a dry run, where it does not wait for other VMs.
+    Forecast,
+    /// As a copy with only these labels, that has all its NICs on this network.
+    Drill(Labels, Name),
+}
+
+fn refusal(message: String) -> Fault {
+    Fault::new(ErrorCode::WrongState, message)
+}
+
+impl Relocation {
+    /// The spec in the backup, as if it were of this site. A VM that was here before gets the networks and pools that it had.
+    pub(super) fn spec(
+        &self,
+        state: &State,
+        backup: &Backup,
+        then: &VmSpec,
+        now: Option<&Vm>,
+    ) -> Result<VmSpec, Fault> {
+        if let Some(other) = now.filter(|vm| Some(vm.metadata.uid) != backup.status.vm) {
+            return Err(refusal(format!("another VM here is called {}; rename that", other.metadata.name)));
+        }
+        let (mut spec, here) = (then.clone(), now.map(|vm| &vm.spec));
+        for disk in &mut spec.disks {
+            let had =
+                here.and_then(|here| here.disks.iter().find(|had| had.stem() == disk.stem() && had.is_own()));
+            let there = disk.pool.clone().unwrap_or_else(dunlin_model::local_pool::local_pool);
+            let pool = had.map_or_else(
+                || Some(self.pools.get(&there).unwrap_or(&there).clone()),
+                |had| had.pool.clone(),
+            );
+            disk.pool = pool.filter(|pool| !is_local(pool));
+            let is_usable =
+                |pool: &&Name| state.pool_named(pool).is_some_and(|pool| pool.spec.can(PoolVerb::Disks));
+            let is_needed = disk.is_own() && backup.status.disks.contains_key(&disk.name);
+            if let Some(pool) = disk.pool.as_ref().filter(|pool| is_needed && !is_usable(pool)) {
+                return Err(refusal(format!(
+                    "there is no pool {pool} for its disks here; create it, or map it in the plan"
+                )));
+            }
+        }
+        for (index, nic) in spec.nics.iter_mut().enumerate() {
+            self.connect(state, nic, here.and_then(|here| here.nics.get(index)))?;
+        }
+        match self.purpose {
+            Purpose::Failover => {}
+            Purpose::Forecast => {
+                spec.start_order = None;
+                spec.ha.iter_mut().for_each(|ha| ha.after.clear());
+            }
+            Purpose::Drill(..) => {
+                (spec.ha, spec.devices, spec.protected, spec.autostart, spec.uuid) = Default::default()
+            }
+        }
+        spec.ha.iter_mut().for_each(|ha| {
+            ha.lease_pool = ha.lease_pool.take().map(|pool| self.pools.get(&pool).cloned().unwrap_or(pool))
+        });
+        Ok(spec)
+    }
+
+    fn connect(&self, state: &State, nic: &mut Nic, had: Option<&Nic>) -> Result<(), Fault> {
+        if let Purpose::Drill(_, network) = &self.purpose {
+            // A MAC address in use would be taken from a real failover.
+            *nic = Nic { model: nic.model, network: NicNetwork::Network(network.clone()), ..Nic::default() };
+            return Ok(());
+        }
+        if let Some(had) = had.filter(|had| had.mac == nic.mac) {
+            nic.clone_from(had);
+        } else if let NicNetwork::Network(network) = &mut nic.network {
+            *network = self.networks.get(network).unwrap_or(network).clone();
+            if state.network_named(network).is_none() {
+                return Err(refusal(format!(
+                    "there is no network {network} here; create it, or map it in the plan"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Plan<'_> {
+    /// Claims are about the UID, so only a drill may get another, and must.
+    pub(super) fn relocated(&mut self, relocation: &Relocation, mut write: Write) -> Result<Write, Fault> {
+        match (&relocation.purpose, &mut write) {
+            (Purpose::Drill(marks, _), Write::CreateVm { uid, labels, .. }) => {
+                (*uid, *labels) = (VmId(mint::uuid()), marks.clone());
+                self.notes.retain(|note| !note.starts_with("it is a new machine"));
+            }
+            (_, Write::CreateVm { uid, .. }) if Some(*uid) != self.backup.status.vm => {
+                return Err(refusal(self.notes.join("; ")));
+            }
+            _ => {}
+        }
+        for (disk, why) in &self.backup.status.left_out {
+            self.note(format!("disk {disk} is not in the backup, since it is {why}"));
+        }
+        Ok(write)
+    }
+}

@@ -1,0 +1,134 @@
+//! Carries a failover out on a copy of the state, with the admission and the placement of the real one.
+
+use dunlin_model::backup::Backup;
+use dunlin_model::recovery_plan::{SiteAction, SiteVm};
+use dunlin_model::vm::{DiskFormat, VmPhase};
+use dunlin_model::{Fault, VmId};
+use dunlin_reconcile::advise::FleetView;
+use dunlin_state::rights::Subject;
+use dunlin_state::{Command, Stamp, State, apply};
+
+use super::super::steps::Steps;
+use super::scope::Scope;
+use crate::caller::Caller;
+use crate::calls::advice;
+use crate::calls::restore::Purpose;
+use crate::calls::writes::{Ask, WriteOptions};
+use crate::mint;
+
+/// One row for each VM of the scope. A VM that is at this site already has neither a backup nor a problem.
+pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Fault> {
+    advice::on_own_thread(&steps.node, scope.clone(), |fleet, scope| Ok(forecast(fleet, &scope))).await
+}
+
+fn forecast(fleet: &FleetView<'_>, scope: &Scope) -> Vec<SiteVm> {
+    let mut trial = Trial { fleet, state: fleet.state.without_sites() };
+    for object in scope.missing_objects(fleet.state) {
+        let _ = trial.write(&Ask::Create(object));
+    }
+    let mut rows: Vec<_> =
+        scope.vms.iter().map(|(vm, name)| trial.restore(scope, *vm, SiteVm::new(name.clone()))).collect();
+    trial.place();
+    for (row, (vm, _)) in rows.iter_mut().zip(&scope.vms).filter(|(row, _)| row.problem.is_empty()) {
+        let Some(vm) = trial.state.vm(*vm) else { continue };
+        row.host.clone_from(&vm.status.host_name);
+        if vm.status.phase == VmPhase::Pending && row.backup.is_some() {
+            row.problem = format!("no host can take it: {}", vm.status.message);
+        }
+    }
+    rows
+}
+
+struct Trial<'a> {
+    fleet: &'a FleetView<'a>,
+    state: State,
+}
+
+impl Trial<'_> {
+    fn apply(&mut self, command: &Command) -> Result<(), String> {
+        let stamp = Stamp { index: self.state.index() + 1, time: self.fleet.now };
+        apply(&mut self.state, &stamp, command).map(drop).map_err(|refusal| refusal.message)
+    }
+
+    fn write(&mut self, request: &Ask) -> Result<(), String> {
+        let (caller, key) =
+            (Caller { subject: Ok(Subject::Everything), ..Caller::nobody("") }, mint::secret());
+        let options = WriteOptions { key: key.clone(), dry_run: true };
+        let write = request
+            .write(&caller, &options, &self.state, self.fleet.observed)
+            .map_err(|fault| fault.message)?;
+        self.apply(&Command::Write { key, write })
+    }
+
+    fn restore(&mut self, scope: &Scope, vm: VmId, mut row: SiteVm) -> SiteVm {
+        let real = self.fleet.state;
+        let is_here = real.sites_in(scope.pool.metadata.uid).is_some_and(|sites| sites.has(&scope.pool, vm));
+        if is_here && real.vm(vm).is_some() {
+            row.notes.push("it is at this site".to_owned());
+            return row;
+        }
+        let Some((backup, taken)) = real.recovery_point(&scope.pool, vm, scope.at) else {
+            return SiteVm { problem: "it has no backup that can be restored".to_owned(), ..row };
+        };
+        let loss_s = self.fleet.now.millis_since(taken) / 1_000;
+        (row.backup, row.loss_s) = (Some(backup.metadata.name.clone()), Some(loss_s));
+        let restored = self.write(&Ask::Restore(scope.restore(vm, backup, Purpose::Forecast)));
+        // One that is off stays off, but should be able to start.
+        let starts = !backup.status.was_off() || scope.action == SiteAction::Forecast;
+        row.problem = restored
+            .and_then(|()| if starts { self.write(&super::start(vm)) } else { Ok(()) })
+            .err()
+            .unwrap_or_default();
+        if let Some(vm) = self.state.vm(vm).filter(|_| row.problem.is_empty()) {
+            let written = vm.spec.disks.iter().filter(|disk| {
+                vm.status.fills.contains_key(&disk.name) && !self.state.can_fill(&vm.spec, disk)
+            });
+            row.copy_first_mib = written
+                .filter_map(|disk| disk.size_mib)
+                .sum::<u64>()
+                .min(backup.status.data_bytes.div_ceil(1 << 20));
+            row.notes.extend(vm.status.restore_notes.iter().cloned());
+        }
+        row.notes.extend(risks(real, scope, backup, loss_s));
+        row
+    }
+
+    fn place(&mut self) {
+        loop {
+            let commands =
+                dunlin_reconcile::Memory::default().place(&self.state, self.fleet.observed, self.fleet.now);
+            let is_bound =
+                |command: &&Command| self.apply(command).is_ok() && matches!(command, Command::BindVm { .. });
+            if commands.iter().filter(is_bound).count() == 0 {
+                return;
+            }
+        }
+    }
+}
+
+/// Why the VM may lose more than expected.
+fn risks(state: &State, scope: &Scope, backup: &Backup, loss_s: u64) -> Vec<String> {
+    let mut risks = Vec::new();
+    if let Some(plan) =
+        scope.plan.as_ref().filter(|plan| scope.at.is_none() && loss_s > u64::from(plan.rpo_min) * 60)
+    {
+        risks.push(format!("its backup is older than the {} min that the plan tolerates", plan.rpo_min));
+    }
+    let disks = backup.status.vm_spec.iter().flat_map(|spec| &spec.disks);
+    let untracked = disks
+        .filter(|disk| disk.format != DiskFormat::Qcow2 && backup.status.read_whole.contains_key(&disk.name));
+    risks.extend(
+        untracked.map(|disk| format!("each backup reads all of disk {}, since it is not qcow2", disk.name)),
+    );
+    let is_newer_damage = |other: &Backup| {
+        other.status.phase == dunlin_model::backup::BackupPhase::Damaged
+            && other.status.taken > backup.status.taken
+    };
+    let damaged =
+        backup.status.vm.into_iter().flat_map(|vm| state.backups_of(vm)).find(|other| is_newer_damage(other));
+    risks.extend(damaged.map(|damaged| format!("its newer backup {} is damaged", damaged.metadata.name)));
+    if backup.status.was_off() {
+        risks.push("it was off at its backup, so a failover leaves it off".to_owned());
+    }
+    risks
+}
