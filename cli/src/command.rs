@@ -191,6 +191,9 @@ pub(crate) enum Noun {
     /// Reserve floating addresses, so that they stay with a project when its VMs are replaced
     #[command(subcommand)]
     FloatingAddress(dunlin_commands::verbs::floating_address::FloatingAddressVerb),
+    /// Be the second site of another cluster: plans, forecasts, drills, failover and failback
+    #[command(subcommand)]
+    Site(dunlin_commands::verbs::site::SiteVerb),
     /// Manage device classes: the GPUs and other PCI and USB devices that VMs can request
     #[command(subcommand)]
     DeviceClass(dunlin_commands::verbs::device_class::DeviceClassVerb),
@@ -275,6 +278,7 @@ impl Noun {
             Self::Network(verb) => boxed::network(session, verb),
             Self::SecurityGroup(verb) => boxed::security_group(session, verb),
             Self::FloatingAddress(verb) => boxed::floating_address(session, verb),
+            Self::Site(verb) => boxed::site(session, verb),
             Self::DeviceClass(verb) => boxed::device_class(session, verb),
             Self::Notifier(verb) => boxed::notifier(session, verb),
             Self::Template(verb) => boxed::template(session, verb),

@@ -14,7 +14,7 @@ use crate::habits;
 
 const GROUPS: [(&str, &str); 7] = [
     ("Guests", "vm snapshot template image migration"),
-    ("Storage and networks", "pool volume network security-group floating-address"),
+    ("Storage and networks", "pool volume site network security-group floating-address"),
     ("Hosts and cluster", "host device-class cluster ha balance driver backup restore simulate"),
     ("Monitoring", "portal doctor selftest top event task explain notifier support-bundle"),
     ("Users and rights", "login logout whoami user role binding project api-token audit"),

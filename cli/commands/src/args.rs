@@ -174,3 +174,19 @@ impl FromStr for MemberArg {
         Ok(Self { id: ControllerId(id), api: api.to_owned(), raft: raft.to_owned() })
     }
 }
+
+/// Reads a time as in the API.
+pub fn time(text: &str) -> Result<dunlin_model::Timestamp, serde_json::Error> {
+    serde_json::from_value(text.trim().to_uppercase().into())
+}
+
+/// The minutes in a text such as `15m`, `15min` or `2h`.
+#[must_use]
+pub fn interval_min(text: &str) -> Option<u32> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+    let (_, factor) = [("m", 1), ("min", 1), ("h", 60), ("d", 24 * 60)]
+        .into_iter()
+        .find(|(name, _)| *name == unit.trim())?;
+    number.parse::<u32>().ok()?.checked_mul(factor)
+}

@@ -33,6 +33,7 @@ pub mod selftest;
 mod session;
 mod shared;
 pub mod simulate;
+pub mod site;
 pub mod snapshot;
 pub mod support_bundle;
 pub mod template;

@@ -255,6 +255,9 @@ pub struct SetArgs {
     /// Whether the directory's file locks work across hosts and block a host that has lost its locks; highly available VMs then need no BMC
     #[arg(long, value_name = "on|off", value_parser = on_off, num_args = 0..=1, default_missing_value = "on")]
     trust_locks: Option<bool>,
+    /// Let a cluster that follows the pool take VMs over; this cluster then stops those that it claims
+    #[arg(long, value_name = "on|off", value_parser = crate::args::on_off)]
+    failover: Option<bool>,
     /// Seconds that the storage holds a failed host's locks; used only for forecasts
     #[arg(long)]
     lock_timeout_s: Option<u32>,
@@ -269,6 +272,10 @@ impl SetArgs {
         self.room.change(spec);
         spec.maintenance = self.maintenance.unwrap_or(spec.maintenance);
         spec.trust_locks = self.trust_locks.unwrap_or(spec.trust_locks);
+        spec.failover = self.failover.unwrap_or(spec.failover);
+        if spec.follow && self.failover == Some(false) {
+            (spec.backups, spec.schedules) = Default::default();
+        }
         spec.lock_timeout_s = self.lock_timeout_s.or(spec.lock_timeout_s);
         self.schedules.change(spec);
     }

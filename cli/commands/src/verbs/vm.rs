@@ -108,6 +108,13 @@ pub enum VmVerb {
     Reset(VmEndChoice),
     /// Discard a VM's UEFI variables or the data of its TPM at its next start
     ResetFirmware(ResetFirmwareArgs),
+    /// Change the speed at which an instant restore fills the disks of a VM
+    LimitFill {
+        /// Name of the VM
+        name: String,
+        /// Limit for each disk, MiB/s; 0 for no limit
+        mib_s: u64,
+    },
     /// Add Microsoft's secure boot keys of 2023 to those of a VM, at its next start
     #[command(alias = "enroll-keys")]
     EnrolKeys {
@@ -290,6 +297,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
             act(session, &vms.find(session, "reset", runs).await?, &Act::Reset, RUNNING).await
         }
         VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
+        VmVerb::LimitFill { name, mib_s } => backup::limit_fill(session, &name, mib_s).await,
         VmVerb::EnrolKeys { name } => next_start::enrol_keys(session, &name).await,
         VmVerb::ResetFirmware(args) => next_start::reset_firmware(session, &args).await,
         VmVerb::Set(args) => set::run(session, &args).await,

@@ -111,7 +111,7 @@ fn rank(kind: Kind) -> usize {
         // Its quota may name storage pools.
         Kind::Project => 3,
         Kind::User | Kind::Role | Kind::Image | Kind::Network | Kind::SecurityGroup | Kind::DeviceClass => 4,
-        Kind::Binding | Kind::Volume | Kind::FloatingAddress => 5,
+        Kind::Binding | Kind::Volume | Kind::FloatingAddress | Kind::RecoveryPlan => 5,
         _ => 6,
     }
 }

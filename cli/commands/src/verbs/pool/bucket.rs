@@ -30,7 +30,7 @@ pub(super) struct BucketArgs {
     #[arg(long, value_name = "DAYS")]
     lock_days: Option<u32>,
     /// Read a followed bucket as it was at this time, e.g. 2027-01-31T18:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = crate::args::time)]
     as_of: Option<Timestamp>,
 }
 
@@ -75,10 +75,6 @@ impl BucketArgs {
             as_of: self.as_of.or(before.as_of),
         })))
     }
-}
-
-fn time(text: &str) -> Result<Timestamp, serde_json::Error> {
-    serde_json::from_value(text.trim().to_uppercase().into())
 }
 
 pub(super) fn read_trimmed(file: &Path) -> Result<String, Failure> {

@@ -23,9 +23,9 @@ pub(super) struct ScheduleArgs {
     /// Remove a backup schedule; its backups are kept
     #[arg(long, value_name = "NAME")]
     remove_schedule: Vec<Name>,
-    /// Hours between backups of each VM to this pool, 1 to 720; 0 disables scheduled backups
-    #[arg(long, value_name = "HOURS", allow_negative_numbers = true, value_parser = whole::<u32>("0 to 720"))]
-    backup_every: Option<u32>,
+    /// Hours between backups of each VM to this pool, 1 to 720, or minutes as in 5m; 0 disables scheduled backups
+    #[arg(long, value_name = "HOURS", allow_negative_numbers = true, value_parser = interval)]
+    backup_every: Option<Interval>,
     /// Time of day at which backups are due [default: 00:00]
     #[arg(long, value_name = "HH:MM")]
     backup_at: Option<TimeOfDay>,
@@ -61,6 +61,20 @@ pub(super) struct ScheduleArgs {
     verify_time_zone: Option<String>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Interval {
+    Hours(u32),
+    Minutes(u32),
+}
+
+fn interval(text: &str) -> Result<Interval, String> {
+    match crate::args::interval_min(text) {
+        Some(minutes) if minutes.is_multiple_of(60) => Ok(Interval::Hours(minutes / 60)),
+        Some(minutes) => Ok(Interval::Minutes(minutes)),
+        None => whole::<u32>("0 to 720, or minutes as in 5m")(text).map(Interval::Hours),
+    }
+}
+
 /// The pool from which a schedule copies. None: it reads the VMs.
 type Source = Option<Name>;
 
@@ -87,11 +101,19 @@ impl ScheduleArgs {
             || self.backup_vms.is_some()
             || self.backup_from.is_some()
             || self.keep.is_some();
-        let plan =
-            plan.or_else(|| begins.then(BackupPlan::default)).filter(|_| self.backup_every != Some(0))?;
+        let plan = plan
+            .or_else(|| begins.then(BackupPlan::default))
+            .filter(|_| self.backup_every != Some(Interval::Hours(0)))?;
+        let (every_h, every_min) = match self.backup_every {
+            Some(Interval::Hours(hours)) => (hours, None),
+            // Older clients see only the hours.
+            Some(Interval::Minutes(minutes)) => (minutes.div_ceil(60), Some(minutes)),
+            None => (plan.every_h, plan.every_min),
+        };
         Some(BackupPlan {
             vms: self.backup_vms.clone().unwrap_or(plan.vms),
-            every_h: self.backup_every.unwrap_or(plan.every_h),
+            every_h,
+            every_min,
             at: self.backup_at.unwrap_or(plan.at),
             days: self.backup_days.clone().unwrap_or(plan.days),
             time_zone: self.backup_time_zone.clone().unwrap_or(plan.time_zone),
@@ -110,6 +132,7 @@ impl ScheduleArgs {
             times.or_else(|| begins.then(Timetable::default)).filter(|_| self.verify_every != Some(0))?;
         Some(Timetable {
             every_h: self.verify_every.unwrap_or(times.every_h),
+            every_min: times.every_min.filter(|_| self.verify_every.is_none()),
             at: self.verify_at.unwrap_or(times.at),
             days: self.verify_days.clone().unwrap_or(times.days),
             time_zone: self.verify_time_zone.clone().unwrap_or(times.time_zone),

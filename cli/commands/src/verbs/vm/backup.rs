@@ -78,7 +78,13 @@ pub struct RestoreArgs {
     /// Label to add to the VM's current labels or, for a new VM, to those in the backup
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = key_value, requires = "backup")]
     labels: Vec<(String, String)>,
-    /// Start the VM immediately; its disks are written first
+    /// Let the VM start without waiting for its disks, which are copied from the backup while it runs
+    #[arg(long, requires = "backup")]
+    instant: bool,
+    /// Limit for that copy of each disk, MiB/s [default: no limit]
+    #[arg(long, value_name = "MIB_S", requires = "instant")]
+    bandwidth_mib_s: Option<u64>,
+    /// Start the VM immediately; without --instant, its disks are written first
     #[arg(long, requires = "backup")]
     start: bool,
 }
@@ -168,6 +174,9 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
         let problem = format!("{} VMs were given, but a backup belongs to one VM", args.act.names.len());
         return Err(Invalid::new("--backup", problem, "one VM").into());
     };
+    if args.instant {
+        session.fleet.refuse_newer(dunlin_model::Level::SITES).await?;
+    }
     let text = |name: &Option<Name>| name.as_ref().map(ToString::to_string);
     let asked = v1::RestoreRequest {
         idempotency_key: idempotency_key(),
@@ -177,6 +186,8 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
         pool: text(&args.pool),
         dry_run: false,
         labels: once("--label", &args.labels)?,
+        instant: args.instant,
+        bandwidth_mib_s: args.bandwidth_mib_s.unwrap_or(0),
     };
     let vm = session.fleet.object(async |mut client| client.restore(asked.clone()).await).await?;
     if let Object::Vm(vm) = &vm {
@@ -186,7 +197,10 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
     }
     let from = Box::pin(origin(session, &vm)).await;
     if !args.start {
-        let what = format!("restored{from}; its disks are written when it starts");
+        let what = format!(
+            "restored{from}; its disks are written {}",
+            if args.instant { "while it runs" } else { "when it starts" }
+        );
         return output::done(session.format, &what, &vm);
     }
     let started = session.fleet.set_power(vm.name().as_str(), Power::Running, &idempotency_key()).await;
@@ -197,6 +211,15 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
     }
     let vm = wait::until(&session.fleet, args.act.wait, vm, wait::vm_phase(&[VmPhase::Running])).await?;
     output::done(session.format, &format!("restored{from} and started"), &vm)
+}
+
+pub(super) async fn limit_fill(session: &Session, vm: &str, bandwidth_mib_s: u64) -> Result<(), Failure> {
+    let act = dunlin_model::task::Act::LimitFill { bandwidth_mib_s };
+    output::done(
+        session.format,
+        "done",
+        &session.fleet.start_task(Kind::Vm, vm, act, &idempotency_key()).await?,
+    )
 }
 
 /// The backup that the disks of a VM come from, and its time.

@@ -31,6 +31,16 @@ impl Columns for Vm {
             || (status.reason.clone(), status.message.clone()),
             |halted| (halted.cause.to_string(), halted.message.clone()),
         );
+        let fill = self.spec.disks.iter().find_map(|disk| status.fills.get_key_value(&disk.name));
+        let (reason, message) =
+            fill.filter(|_| reason.is_empty()).map_or((reason, message), |(disk, fill)| {
+                let (backup, progress) = (&fill.from.name, &fill.progress);
+                let message = format!(
+                    "disk {disk} is copied from backup {backup}: {} % {}",
+                    progress.percent, progress.problem
+                );
+                (format!("Filling:{}%", progress.percent), message.trim_end().to_owned())
+            });
         let host = status.host_name.as_ref().filter(|_| held).map(ToString::to_string);
         let narrow = vec![
             self.metadata.name.to_string(),
