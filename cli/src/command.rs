@@ -47,9 +47,12 @@ pub(crate) struct Cli {
     /// unix:SOCKET [env: DUNLIN_ENDPOINT]
     #[arg(long, short = 'e', global = true, value_delimiter = ',', help_heading = GLOBAL)]
     pub(crate) endpoint: Vec<String>,
-    /// Context to use instead of the current one
+    /// Context to use instead of the current one; lists and `doctor` take several, separated by commas
     #[arg(long, global = true, help_heading = GLOBAL)]
     pub(crate) context: Option<String>,
+    /// Run a list or `doctor` on the clusters of all contexts
+    #[arg(long, global = true, help_heading = GLOBAL)]
+    pub(crate) all_contexts: bool,
     /// Work in this project: use its names, list only its objects and create new ones there. --project does the same on commands that
     /// have no such option of their own [env: DUNLIN_PROJECT]
     #[arg(long, short = 'n', alias = "namespace", value_name = "PROJECT", global = true, help_heading = GLOBAL)]
@@ -62,6 +65,9 @@ pub(crate) struct Cli {
     pub(crate) otlp_endpoint: Option<String>,
     #[command(subcommand)]
     pub(crate) noun: Noun,
+    /// What all this was made from.
+    #[arg(skip)]
+    pub(crate) matches: clap::ArgMatches,
 }
 
 #[derive(Debug, Subcommand)]

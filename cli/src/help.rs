@@ -7,7 +7,7 @@ mod tips;
 use std::ffi::OsString;
 
 use clap::error::ContextKind;
-use clap::{Command, CommandFactory as _, Parser as _};
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
 
 use crate::command::Cli;
 use crate::habits;
@@ -58,7 +58,7 @@ const EXAMPLES: &[&str] = &[
 /// Parses the command line, also in the style of other tools. The error is the help or the refusal.
 pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
     // Everything else is done only after a failure, so that commands do not pay for it.
-    let error = match Cli::try_parse_from(arguments) {
+    let error = match parse_exactly(arguments) {
         Ok(cli) => return Ok(cli),
         Err(error) => message(arguments).unwrap_or(error),
     };
@@ -71,7 +71,7 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         Some(translation) if translation.is_exact => {
             let words = translation.words.into_iter().map(Into::into);
             let arguments: Vec<_> = arguments.iter().take(1).cloned().chain(words).collect();
-            Cli::try_parse_from(&arguments).or_else(|error| match selecting_project(&arguments, &error) {
+            parse_exactly(&arguments).or_else(|error| match selecting_project(&arguments, &error) {
                 Some(selecting) => parse(&selecting).inspect(|_| remark_on_move(&arguments)),
                 None => Err(message(&arguments).unwrap_or(error)),
             })
@@ -79,6 +79,12 @@ pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
         Some(translation) => Err(tips::suggest(error, &translation)),
         None => Err(error),
     }
+}
+
+fn parse_exactly(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    let matches = Cli::command().try_get_matches_from(arguments)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut Cli::command()))?;
+    Ok(Cli { matches, ..cli })
 }
 
 /// Turns `--project` into `--in-project` where the command lacks it. It cannot be an alias, because `vm set --project` moves a VM.

@@ -5,6 +5,7 @@
 
 #![allow(clippy::large_futures)] // A verb is one call, and then the process ends.
 
+mod clusters;
 mod command;
 mod daemon;
 mod dispatch;
@@ -48,6 +49,8 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> Result<(), Failure> {
     let contexts = contexts_path();
     let collector = cli.otlp_endpoint.clone().or_else(|| variable("DUNLIN_OTLP_ENDPOINT"));
+    let around = surroundings();
+    let several = clusters::chosen(&cli, &around)?;
     match cli.noun {
         Noun::Controller(ControllerArgs { verb: None, daemon: Some(mut args) }) => {
             // Not read by clap: it would treat the variable like an argument, and then allow no verb.
@@ -72,7 +75,12 @@ fn run(cli: Cli) -> Result<(), Failure> {
         }),
         _ => {
             let cli = Cli { in_project: cli.in_project.map(Ok).or_else(project).transpose()?, ..cli };
-            wait_for(trace::command(collector.as_deref(), dispatch::run(cli, &surroundings())))
+            wait_for(trace::command(collector.as_deref(), async {
+                match several {
+                    Some(names) => clusters::run(&cli, &names, &around).await,
+                    None => dispatch::run(cli, &around).await,
+                }
+            }))
         }
     }
 }

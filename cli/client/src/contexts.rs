@@ -132,6 +132,21 @@ impl Contexts {
         Ok(context.endpoints.clone())
     }
 
+    /// The contexts in a list such as `a,b`, each once. None if that is the name of one context.
+    pub fn several(&self, list: &str) -> Result<Option<Vec<String>>, ContextError> {
+        if self.contexts.contains_key(list) {
+            return Ok(None);
+        }
+        let mut names = Vec::new();
+        for name in list.split(',').map(|name| name.trim().to_owned()) {
+            self.endpoints(Some(&name))?;
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        Ok(Some(names))
+    }
+
     /// Has the context of that name at least one of these controllers?
     pub fn is_at(&self, name: &str, endpoints: &[String]) -> bool {
         let known = self.contexts.get(name);

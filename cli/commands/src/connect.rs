@@ -25,5 +25,8 @@ pub fn of_this_command(fleet: Fleet) -> Fleet {
 }
 
 fn remark(why: &Fault, left: Duration) {
-    output::remark(&format!("{why}; retrying for {} s", left.as_secs()));
+    // One of several clusters gets a single line, once it has failed.
+    if output::gathered::with(|gathered| gathered.delay = Some(why.to_string())).is_none() {
+        output::remark(&format!("{why}; retrying for {} s", left.as_secs()));
+    }
 }

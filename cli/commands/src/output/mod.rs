@@ -3,6 +3,7 @@
 //! Every text passes [`line`] or [`remark`], which escape what a terminal would obey.
 
 pub mod advice;
+pub mod gathered;
 pub mod progress;
 pub mod table;
 pub mod terminal;
@@ -172,6 +173,9 @@ fn shared(vm: &str, same: &SameMac) -> String {
 /// Prints a line to standard output. If the reader has closed it, that is no error, so that the rest of the command is still carried out.
 /// Commands without an end check [`is_unread`].
 pub fn line(text: &str) -> Result<(), Failure> {
+    if gathered::with(|gathered| gathered.add_line(text)).is_some() {
+        return Ok(());
+    }
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{}", sanitized(text.trim_end())).and_then(|()| out.flush()) {
         Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => {
@@ -226,7 +230,8 @@ pub fn failed(format: Format, failure: &Failure) {
 
 /// Prints a line to standard error, so that scripts do not read it as output.
 pub fn remark(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{}", sanitized(text));
+    let of_cluster = gathered::with(|gathered| format!("{}: {text}", gathered.cluster));
+    let _ = writeln!(std::io::stderr().lock(), "{}", sanitized(of_cluster.as_deref().unwrap_or(text)));
 }
 
 /// An object as a JSON value.
@@ -244,6 +249,9 @@ fn json(value: &impl Serialize) -> Result<(), Failure> {
 }
 
 fn yaml(value: &impl Serialize) -> Result<(), Failure> {
+    if gathered::is_on() {
+        return json(value);
+    }
     if YAML_BEGUN.swap(true, Ordering::Relaxed) {
         line("---")?;
     }

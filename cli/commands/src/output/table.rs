@@ -3,8 +3,8 @@
 use comfy_table::{ContentArrangement, Table, presets};
 use dunlin_model::{Object, Timestamp};
 
-use super::Surroundings;
 use super::terminal::one_line;
+use super::{Surroundings, gathered};
 
 /// Column headings: those of every table, and those only for the wide format.
 pub type Heads = (&'static [&'static str], &'static [&'static str]);
@@ -53,8 +53,13 @@ pub fn row(object: &Object, columns: &dyn Columns, wide: bool, around: &Surround
     cells.iter().map(|cell| one_line(cell)).collect()
 }
 
-/// A table with two spaces between the columns.
+/// A table with two spaces between the columns. Empty if it is [gathered] with those of other clusters.
 pub fn columns(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    if gathered::is_on() {
+        let rows = rows.into_iter().collect();
+        gathered::with(|gathered| gathered.add_table(head, rows));
+        return String::new();
+    }
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(head);
