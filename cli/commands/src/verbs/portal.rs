@@ -3,14 +3,15 @@
 //! ```text
 //!  browser --HTTP on loopback, with a cookie--> this command --TLS, with the certificate or token--> any controller
 //! ```
-//! So the browser needs neither a password nor the cluster's authority.
+//! So the browser needs neither a password nor the cluster's authority. It can switch to the other contexts.
 
+mod clusters;
 mod guard;
 mod proxy;
+mod upstream;
 
 use std::net::Ipv4Addr;
 use std::process::Stdio;
-use std::sync::Arc;
 
 use clap::Args;
 use dunlin_proto::v1;
@@ -22,8 +23,8 @@ use super::Session;
 use crate::args::Format;
 use crate::failure::Failure;
 use crate::output;
+use clusters::Clusters;
 use guard::Guard;
-use proxy::Proxy;
 
 #[derive(Debug, Args)]
 pub struct PortalArgs {
@@ -51,7 +52,8 @@ pub(super) async fn run(session: &Session, args: &PortalArgs) -> Result<(), Fail
     if args.no_browser || open_browser(&url).is_err() {
         output::remark("open it in a browser; from another machine, forward its port with `ssh -L`");
     }
-    Arc::new(Proxy::new(session, guard)).serve(listener).await.map_err(Failure::io("waiting for the browser"))
+    let first = Clusters::first(session, guard, address.port(), args.port.is_some_and(|port| port > 0)).await;
+    first.serve(listener).await.map_err(Failure::io("waiting for the browser"))
 }
 
 fn secret() -> Result<String, Failure> {

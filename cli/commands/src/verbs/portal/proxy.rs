@@ -1,83 +1,72 @@
-//! Forwards the browser's requests and websockets. Each has a connection of its own, to the first controller that accepts one.
+//! Serves one local port, which belongs to one cluster for as long as the command runs.
 
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use dunlin_model::{ErrorCode, Secret};
-use dunlin_pki::{Keyring, UnixDialer};
+use dunlin_model::ErrorCode;
+use futures_util::future::BoxFuture;
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderName, HeaderValue, LOCATION, ORIGIN, SET_COOKIE,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderName, HeaderValue, LOCATION, SET_COOKIE,
 };
 use hyper::server::conn::http1::Builder;
-use hyper::upgrade::OnUpgrade;
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use serde_json::json;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tower_service::Service as _;
 
-use super::guard::{Guard, Verdict};
-use crate::verbs::Session;
+use super::clusters::Clusters;
+use super::guard::Verdict;
+use super::upstream::Upstream;
 
 /// Connections at once. A browser has six, and one for each console.
 const CONNECTIONS_MAX: usize = 256;
-/// Time after which the next controller is tried.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Lists the contexts. With `?open=NAME` it leads to the port of that one. The command responds itself, so this needs no cluster.
+const CONTEXTS_PATH: &str = "/portal/contexts";
+/// The context that a page shows. It may be left from an earlier command that had the port for another one.
+const SHOWN_HEADER: &str = "dunlin-context";
 
 type Reply = Response<Either<Incoming, Full<Bytes>>>;
 
 pub(super) struct Proxy {
-    guard: Guard,
-    endpoints: Vec<String>,
-    /// Index of the endpoint that has last accepted a connection.
-    preferred: AtomicUsize,
-    keyring: Option<Arc<Keyring>>,
-    token: Option<Secret>,
+    pub(super) clusters: Arc<Clusters>,
+    /// Empty if the command has another identity or other controllers than a context.
+    pub(super) context: String,
+    pub(super) upstream: Upstream,
 }
 
 impl Proxy {
-    pub(super) fn new(session: &Session, guard: Guard) -> Self {
-        Self {
-            guard,
-            endpoints: session.endpoints.clone(),
-            preferred: AtomicUsize::new(0),
-            keyring: session.own.as_ref().map(|(keyring, _)| Arc::clone(keyring)),
-            token: session.fleet.token().cloned(),
-        }
-    }
-
-    pub(super) async fn serve(self: Arc<Self>, listener: TcpListener) -> io::Result<()> {
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        while let Ok(permit) = Arc::clone(&room).acquire_owned().await {
-            let (stream, _) = listener.accept().await?;
-            let proxy = Arc::clone(&self);
-            tokio::spawn(async move {
-                let _ = stream.set_nodelay(true);
-                let service = hyper::service::service_fn(|request| async {
-                    Ok::<_, Infallible>(proxy.respond(request).await)
+    /// Boxed, because a request may start the server of another cluster.
+    pub(super) fn serve(self: Arc<Self>, listener: TcpListener) -> BoxFuture<'static, io::Result<()>> {
+        Box::pin(async move {
+            let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            while let Ok(permit) = Arc::clone(&room).acquire_owned().await {
+                let (stream, _) = listener.accept().await?;
+                let proxy = Arc::clone(&self);
+                tokio::spawn(async move {
+                    let _ = stream.set_nodelay(true);
+                    let service = hyper::service::service_fn(|request| async {
+                        Ok::<_, Infallible>(proxy.respond(request).await)
+                    });
+                    let connection = Builder::new()
+                        .timer(TokioTimer::new())
+                        .serve_connection(TokioIo::new(stream), service);
+                    // Browsers drop connections all the time.
+                    let _ = connection.with_upgrades().await;
+                    drop(permit);
                 });
-                let connection =
-                    Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service);
-                // Browsers drop connections all the time.
-                let _ = connection.with_upgrades().await;
-                drop(permit);
-            });
-        }
-        Ok(())
+            }
+            Ok(())
+        })
     }
 
     async fn respond(&self, request: Request<Incoming>) -> Reply {
-        match self.guard.judge(request.uri().path(), request.headers()) {
-            Verdict::Forward => self.forward(request).await.unwrap_or_else(|error| {
-                problem(ErrorCode::Unavailable, &format!("no controller can be reached: {error}"))
-            }),
+        match self.clusters.guard.judge(request.uri().path(), request.headers()) {
+            Verdict::Forward => self.route(request).await,
             Verdict::LogIn(cookie) => {
                 reply(StatusCode::SEE_OTHER, &[(LOCATION, "/"), (SET_COOKIE, &cookie)], String::new())
             }
@@ -90,67 +79,78 @@ impl Proxy {
         }
     }
 
-    async fn forward(&self, mut request: Request<Incoming>) -> io::Result<Reply> {
-        let headers = request.headers_mut();
-        for name in [AUTHORIZATION, COOKIE, ORIGIN] {
-            headers.remove(name);
-        }
-        if let Some(token) = &self.token {
-            headers.insert(
-                AUTHORIZATION,
-                format!("Bearer {}", token.expose()).parse().map_err(io::Error::other)?,
+    async fn route(&self, request: Request<Incoming>) -> Reply {
+        let (uri, headers) = (request.uri(), request.headers());
+        if headers.get(SHOWN_HEADER).is_some_and(|shown| decoded(shown.as_bytes()) != self.context) {
+            return problem(
+                ErrorCode::WrongState,
+                "this address now belongs to another cluster; reload the page",
             );
         }
-        let browser = hyper::upgrade::on(&mut request);
-        let mut response = self.connect().await?.send_request(request).await.map_err(io::Error::other)?;
-        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-            tokio::spawn(relay(browser, hyper::upgrade::on(&mut response)));
-        }
-        Ok(response.map(Either::Left))
-    }
-
-    async fn connect(&self) -> io::Result<SendRequest<Incoming>> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.endpoints.len());
-        let mut last = io::Error::other("the context has no endpoint");
-        for index in (first..count).chain(0..first) {
-            match tokio::time::timeout(CONNECT_TIMEOUT, self.connect_to(&self.endpoints[index])).await {
-                Ok(Ok(sender)) => {
-                    self.preferred.store(index, Ordering::Relaxed);
-                    return Ok(sender);
-                }
-                Ok(Err(error)) => last = error,
-                Err(late) => last = late.into(),
+        let is_page = headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
+        let result = match (uri.path(), uri.query().and_then(|query| query.strip_prefix("open="))) {
+            (CONTEXTS_PATH, None) => {
+                Ok(data(&json!({"current": self.context, "names": self.clusters.names})))
             }
-        }
-        Err(last)
+            (CONTEXTS_PATH, Some(name)) => {
+                let port = self.clusters.open(&decoded(name.as_bytes())).await;
+                port.map(|port| way_to(port, headers, is_page))
+            }
+            _ => match self.upstream.forward(request).await {
+                Ok(response) => Ok(response.map(Either::Left)),
+                Err(error) => Err(format!("no controller can be reached: {error}")),
+            },
+        };
+        result.unwrap_or_else(
+            |why| if is_page { self.choice(&why) } else { problem(ErrorCode::Unavailable, &why) },
+        )
     }
 
-    /// Speaks HTTP/1.1, which websockets need. Controllers recognize it by its first bytes, whatever the TLS handshake has agreed on.
-    async fn connect_to(&self, endpoint: &str) -> io::Result<SendRequest<Incoming>> {
-        if let Some(path) = endpoint.strip_prefix("unix:") {
-            return begin(UnixDialer::new(path).call(Uri::default()).await?).await;
-        }
-        let keyring =
-            self.keyring.as_ref().ok_or_else(|| io::Error::other("the context has no certificate"))?;
-        begin(keyring.dialer().call(endpoint.parse().map_err(io::Error::other)?).await?).await
+    /// Stands in for the portal, which comes from a controller, so that the other clusters are still a click away.
+    fn choice(&self, why: &str) -> Reply {
+        let link = |name: &String| {
+            let encoded = utf8_percent_encode(name, NON_ALPHANUMERIC);
+            format!("<li><a href=\"{CONTEXTS_PATH}?open={encoded}\">{}</a></li>", escaped(name))
+        };
+        let links = self.clusters.names.iter().map(link).collect::<Vec<_>>().concat();
+        let page = format!(
+            "<!doctype html><html lang=\"en\"><meta name=\"color-scheme\" content=\"light dark\"><title>Dunlin</title>\
+             <main><h1>The cluster is not available</h1><p>{}</p><ul>{links}</ul></main></html>",
+            escaped(why)
+        );
+        let headers =
+            [(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, "default-src 'none'")];
+        reply(StatusCode::SERVICE_UNAVAILABLE, &headers, page)
     }
 }
 
-async fn begin<S>(stream: S) -> io::Result<SendRequest<Incoming>>
-where
-    S: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
-{
-    let (sender, connection) = handshake(stream).await.map_err(io::Error::other)?;
-    tokio::spawn(connection.with_upgrades());
-    Ok(sender)
+/// Keeps the browser's name for this machine, to which its cookie belongs.
+fn way_to(port: u16, headers: &HeaderMap, is_page: bool) -> Reply {
+    let host =
+        headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<hyper::http::uri::Authority>().ok());
+    let url = format!("http://{}:{port}/", host.as_ref().map_or("127.0.0.1", |host| host.host()));
+    if is_page {
+        reply(StatusCode::SEE_OTHER, &[(LOCATION, &url)], String::new())
+    } else {
+        data(&json!({"url": url}))
+    }
 }
 
-/// Ends with either side, which is how the other one learns of it.
-async fn relay(browser: OnUpgrade, controller: OnUpgrade) {
-    if let Ok((browser, controller)) = tokio::try_join!(browser, controller) {
-        let _ =
-            tokio::io::copy_bidirectional(&mut TokioIo::new(browser), &mut TokioIo::new(controller)).await;
-    }
+fn decoded(text: &[u8]) -> String {
+    percent_decode(text).decode_utf8_lossy().into_owned()
+}
+
+/// For the content of an element, not for an attribute.
+fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;")
+}
+
+fn data(body: &Value) -> Reply {
+    reply(
+        StatusCode::OK,
+        &[(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")],
+        body.to_string(),
+    )
 }
 
 /// An error as the API has them, so that the portal can show it.
