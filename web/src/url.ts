@@ -27,7 +27,13 @@ export function useSettled<T>(value: T, delayMs: number): T {
   return settled;
 }
 
-const PAGES: Partial<Record<Kind, string>> = { Vm: "/vms", Host: "/hosts", Pool: "/pools", Network: "/networks" };
+const PAGES: Partial<Record<Kind, string>> = {
+  Vm: "/vms",
+  Host: "/hosts",
+  Pool: "/pools",
+  Network: "/networks",
+  RecoveryPlan: "/recovery",
+};
 
 /** The page of an object, if its kind has one. */
 export const pathOf = (kind: Kind, name: string): string | undefined =>

@@ -1,6 +1,7 @@
 // Objects with values that a form's field cannot show exactly, and a change for each form.
 
 import type { Page } from "@playwright/test";
+import { CLUSTER } from "./cluster";
 
 export interface Change {
   /** Its path in the REST API. */
@@ -60,6 +61,8 @@ export const OBJECTS = [
     backups: { every_h: 4, keep: { latest: 3, monthly: 2 }, bandwidth_mib_s: 5 },
     schedules: { weekly: { days: ["sat"], vms: "tier=prod", time_zone: "Europe/Berlin" } },
   }),
+  object("Pool", "far", { path: `${CLUSTER}/far`, follow: true, failover: true }),
+  object("RecoveryPlan", "east", { pool: "far", rpo_min: 7, vms: " tier=prod", networks: { red: "blue" } }),
   object("Volume", "data", { pool: "nas", size_mib: 1025 }, LABELS),
   object("Vm", "files", { driver: "test", mem_mib: 17, disks: [{ name: "vda", source: { volume: "data" } }] }),
   object("Project", "lab", {}),
@@ -277,6 +280,14 @@ export const EDITS = {
     colleague: { spec: { alarm_percent: 99 } },
     input: { "Provisioning limit, %": "300" },
     result: { spec: { overcommit_percent: 300 } },
+  },
+  EditPlan: {
+    object: "recovery-plans/east",
+    path: "/recovery",
+    opener: ["Actions for east", "Edit"],
+    colleague: { spec: { networks: { green: "blue" } } },
+    input: { "Tolerated loss, minutes": "15", "Network map": "" },
+    result: { spec: { rpo_min: 15, networks: { red: null } } },
   },
   EditVerification: {
     object: "pools/nas",

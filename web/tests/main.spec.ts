@@ -131,6 +131,20 @@ test("an admin takes a real guest from an upload to a restore", async ({ page })
     dunlin("vm pause restored --wait");
   });
 
+  await test.step("restore it at once, and limit the copy of a disk", async () => {
+    await visit(page, "/vms/web/backups");
+    await choose(page, "Actions for nightly", "Restore");
+    await submit(page, { Name: "quick", "Start at once": true, "Bandwidth limit, MiB/s": "50" });
+    await expect(state(page)).toHaveText("Running");
+    // A VM that is stopped keeps its copy unfinished, however small the disk is.
+    dunlin("vm restore web --backup nightly --as later --instant");
+    await visit(page, "/vms/later");
+    await button(page, "Set limit").click();
+    await submit(page, { "Bandwidth limit, MiB/s": "3" });
+    await expect(page.getByText("at up to 3 MiB/s")).toBeVisible();
+    dunlin("vm delete quick later --yes --wait");
+  });
+
   await test.step("create a network", async () => {
     await link(page, "Networks").click();
     await button(page, "Create network").click();

@@ -14,8 +14,9 @@ import { yamlTab } from "../ui/yamlTab";
 import { useRoute } from "../url";
 import { Events } from "./activity/Events";
 import { TaskNotices } from "./activity/Tasks";
+import { LastReport } from "./recovery/Report";
 import { cephHealthOf, warningsOf } from "./storage/blockPool";
-import { locationOf, stateOfPool, supports, typeOfPool } from "./storage/pool";
+import { locationOf, stateOfPool, supports, takesSchedules, typeOfPool } from "./storage/pool";
 import { actionsOf, editAction } from "./storage/Pools";
 import { timesText } from "./storage/schedule";
 import { Schedules } from "./storage/Schedules";
@@ -99,8 +100,9 @@ function Summary({ pool }: { pool: Pool }): ReactNode {
           isProgress
         />
       </div>
+      {pool.spec.failover && !pool.spec.follow && <LastReport about={pool} />}
       <Details pool={pool} />
-      {supports(pool, "backups") && <Schedules pools={[pool]} />}
+      {takesSchedules(pool) && <Schedules pools={[pool]} />}
       {!pool.spec.s3 && <LoadGraphs of="pools" name={pool.metadata.name} />}
     </>
   );
@@ -129,6 +131,7 @@ function Details({ pool }: { pool: Pool }): ReactNode {
     "Provisioning limit": overcommit_percent && `${overcommit_percent}% of its size`,
     "Warns at": alarm_percent && `${alarm_percent}% used`,
     "Backup encryption": supports(pool, "backups") && (pool.spec.backup_key ? "On" : "Off"),
+    Failovers: pool.spec.failover && "Allowed",
     "Backup verification": verify && timesText(verify),
     "Last verified": pool.status.verified && <DateTime at={pool.status.verified} />,
   };

@@ -13,6 +13,7 @@ import { DialogHost } from "../ui/Dialog";
 import { Page } from "../ui/Page";
 import { Boundary, Empty, Failed, Skeleton } from "../ui/states";
 import { Toasts } from "../ui/Toasts";
+import { ClusterPicker } from "./ClusterPicker";
 import { EnrolmentPage, LoginDialog, LoginPage } from "./Login";
 import { Shell } from "./Shell";
 import { Welcome } from "./Welcome";
@@ -29,6 +30,8 @@ const ROUTES = {
   "/hosts": lazy(() => import("../pages/Hosts")),
   "/hosts/:name/:tab?": lazy(() => import("../pages/Host")),
   "/availability": lazy(() => import("../pages/Availability")),
+  "/recovery": lazy(() => import("../pages/RecoveryPlans")),
+  "/recovery/:name/:tab?": lazy(() => import("../pages/RecoveryPlan")),
   "/networking/:tab?": lazy(() => import("../pages/Networks")),
   "/networks/:name/:tab?": lazy(() => import("../pages/Network")),
   "/storage/:tab?": lazy(() => import("../pages/Storage")),
@@ -47,8 +50,16 @@ function Portal(): ReactNode {
   const isLive = !!account.data && !account.data.must_enrol && !hasEnded;
   useEffect(() => (isLive ? followChanges() : undefined), [isLive]);
   if (!account.data) {
-    if (hasEnded) return <LoginPage />;
-    return account.error && <Failed error={account.error} retry={() => void account.refetch()} />;
+    if (!hasEnded && !account.error) return null;
+    return (
+      <>
+        <div className="way-out">
+          <ClusterPicker />
+        </div>
+        {hasEnded ? <LoginPage /> : <Failed error={account.error} retry={() => void account.refetch()} />}
+        <Toasts />
+      </>
+    );
   }
   return (
     <>

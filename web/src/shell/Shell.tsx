@@ -12,6 +12,7 @@ import { Button } from "../ui/Button";
 import { openDialog } from "../ui/Dialog";
 import { Picker } from "../ui/Page";
 import { AccountMenu } from "./AccountMenu";
+import { ClusterPicker } from "./ClusterPicker";
 import { Logo } from "./Logo";
 import { Palette } from "./Palette";
 import { useSections, type Section } from "./sections";
@@ -51,7 +52,7 @@ export function Shell({ children }: { children: ReactNode }): ReactNode {
         </span>
         <nav className="breadcrumbs" aria-label="Breadcrumbs">
           {section && <Link href={section.path}>{section.label}</Link>}
-          {["vms", "hosts", "pools", "backups"].includes(first) && second && (
+          {["vms", "hosts", "pools", "backups", "recovery"].includes(first) && second && (
             <>
               <ChevronRight />
               <span>{second}</span>
@@ -112,6 +113,7 @@ function Sidebar({
           <Button tone="quiet" icon={X} label="Close the menu" onClick={onClose} />
         </span>
       </div>
+      <ClusterPicker />
       <ProjectPicker />
       {sections.map(({ path, label, icon: Icon }) => (
         <Link key={path} href={path} aria-current={path === section?.path ? "page" : undefined} onClick={onClose}>

@@ -4,6 +4,7 @@ import {
   Disc3,
   HeartPulse,
   LayoutDashboard,
+  LifeBuoy,
   Monitor,
   Network,
   Server,
@@ -34,6 +35,7 @@ export function useSections(): Section[] {
     },
     can("read", "Host") && { path: "/hosts", label: "Hosts", icon: Server },
     can("read", "Host") && { path: "/availability", label: "High availability", icon: HeartPulse },
+    can("read", "RecoveryPlan") && { path: "/recovery", label: "Recovery plans", icon: LifeBuoy },
     can("read", "Volume", ANYWHERE) && {
       path: "/storage",
       label: "Storage",

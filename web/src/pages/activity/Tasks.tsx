@@ -23,13 +23,13 @@ type Task = Schema["Task"];
 
 const isActive = ({ status }: Task): boolean => ["Queued", "Running"].includes(status.phase);
 
-const titleOf = ({ spec }: Task): string => taskTitle(spec.act);
+const titleOf = ({ spec }: Task): string => taskTitle(spec.act, spec.kind);
 
 /** A task does not name its project, so those with rights in only some projects get the refusal from the server. */
 function Cancel({ task }: { task: Task }): ReactNode {
-  const [can, { kind, name }] = [useCan(), task.spec];
+  const [can, { kind, name, act }] = [useCan(), task.spec];
   const isAllowed =
-    task.status.maintenance || task.status.selftest
+    task.status.maintenance || task.status.selftest || (typeof act !== "string" && "site" in act)
       ? can("operate", "Host")
       : kind === "Vm" || kind === "Host"
         ? can("operate", kind, ANYWHERE)

@@ -1,6 +1,6 @@
 // The names of tasks.
 
-import type { Schema } from "../../api/types";
+import type { Kind, Schema } from "../../api/types";
 import { capitalized, words } from "../../format";
 
 const TITLES: Record<string, string> = {
@@ -18,6 +18,8 @@ const TITLES: Record<string, string> = {
   "force confirm off": "Power-off confirmation",
   "forget pool": "Removal from the cluster",
   "import image": "Image import",
+  "limit fill": "Change of the copy limit",
+  "list backups": "Backup listing",
   maintain: "Maintenance",
   "move disk": "Disk move",
   "power fence": "Fencing",
@@ -28,10 +30,17 @@ const TITLES: Record<string, string> = {
   reclaim: "Space reclamation",
   recover: "Recovery",
   selftest: "Self-test",
+  site: "Site recovery",
 };
 
+function siteTitle({ action = "forecast" }: Schema["SiteTask"], kind?: Kind): string {
+  if (action === "forecast" || action === "drill") return capitalized(action);
+  return `${capitalized(action)} ${kind === "Pool" ? "failback" : "failover"}`;
+}
+
 /** Takes the act of a task, or its name in an event. */
-export function taskTitle(act: Schema["Act"] | string): string {
+export function taskTitle(act: Schema["Act"] | string, kind?: Kind): string {
+  if (typeof act !== "string" && "site" in act) return siteTitle(act.site, kind);
   const name = words(
     typeof act === "string" ? act : "power" in act ? `power ${act.power.action}` : Object.keys(act).join(),
   );

@@ -21,6 +21,7 @@ import { PoolSelect } from "../choices";
 import { BackupDialog } from "../vms/dialogs";
 import { projectOf } from "../vms/facts";
 import { START } from "../vms/operations";
+import { BandwidthField } from "./volumeForms";
 
 type Backup = Schema["Backup"];
 
@@ -34,12 +35,18 @@ function Restore({
   backup: Backup;
 }): ReactNode {
   const [isInPlace, setInPlace] = useState(false);
+  const [isInstant, setInstant] = useState(false);
   const restore = async (values: Values): Promise<string> => {
-    const body = { backup: metadata.name, name: values.optional("name"), pool: values.optional("pool") };
+    const body = {
+      backup: metadata.name,
+      name: values.optional("name"),
+      pool: values.optional("pool"),
+      ...(isInstant && { instant: true, bandwidth_mib_s: values.integer("bandwidth_mib_s") }),
+    };
     const { name, uid } = (await result(api.POST("/v1/vms/{name}/restore", { ...named(vm_name), body }))).metadata;
     navigate(`/vms/${name}`);
-    if (values.flag("start")) perform(START.run(uid), `Starting ${name}`);
-    return `Restored ${name}. Its disks are written when it starts.`;
+    if (isInstant || values.flag("start")) perform(START.run(uid), `Starting ${name}`);
+    return `Restored ${name}. Its disks are written ${isInstant ? "while it runs" : "when it starts"}.`;
   };
   return (
     <FormDialog title={`Restore ${metadata.name}`} submit="Restore" onSubmit={restore} isDangerous={isInPlace}>
@@ -61,7 +68,13 @@ function Restore({
         <Input name="name" label="Name" defaultValue={`${vm_name}-restored`} required />
       )}
       <PoolSelect none="Where its disks were" />
-      <Checkbox name="start" label="Start it after the restore" />
+      <Checkbox
+        name="instant"
+        label="Start at once"
+        hint="Its disks are copied from the backup while it runs."
+        onChange={({ target }) => setInstant(target.checked)}
+      />
+      {isInstant ? <BandwidthField /> : <Checkbox name="start" label="Start it after the restore" />}
     </FormDialog>
   );
 }

@@ -1,5 +1,6 @@
 import {
   ArchiveRestore,
+  ArrowRightLeft,
   CalendarClock,
   Database,
   Eraser,
@@ -25,6 +26,7 @@ import type { Action, Actions } from "../../ui/Menu";
 import { menuColumn, ObjectList, useListing } from "../../ui/ObjectList";
 import { Empty } from "../../ui/states";
 import { notify, perform } from "../../ui/Toasts";
+import { Takeover } from "../recovery/taskForms";
 import { AdoptVolume } from "./AdoptVolume";
 import { RemoveLeftover } from "./Leftovers";
 import { locationOf, stateOfPool, supports } from "./pool";
@@ -49,6 +51,7 @@ function backupActions(pool: Pool): Actions {
 const contentActions = (pool: Pool, { name } = pool.metadata): Actions => [
   ...(supports(pool, "backups") ? backupActions(pool) : []),
   ...(pool.spec.follow ? verificationActions(pool) : []),
+  !!pool.spec.failover && !pool.spec.follow && dialogAction("Fail back", ArrowRightLeft, <Takeover about={pool} />),
   supports(pool, "drain") && dialogAction("Drain", LogOut, <DrainPool name={name} />),
   supports(pool, "recovery") && dialogAction("Recover VMs", ArchiveRestore, <Recover name={name} />),
   !!pool.spec.ceph && !pool.spec.follow && dialogAction("Adopt an RBD image", Import, <AdoptVolume pool={name} />),

@@ -17,7 +17,7 @@ import { menuColumn } from "../../ui/ObjectList";
 import { Panel } from "../../ui/Page";
 import { Empty, Loaded, Notice } from "../../ui/states";
 import { Table } from "../../ui/Table";
-import { sharedPools } from "./pool";
+import { takesSchedules } from "./pool";
 import { AddPool, VerifyBackups } from "./poolForms";
 import { keepText, missedBackups, placed, schedulesOf, timesText, type Plan } from "./schedule";
 import { AddSchedule, EditSchedule, EditVerification } from "./scheduleForms";
@@ -135,7 +135,7 @@ export function AllSchedules(): ReactNode {
   const add = useCan()("create", "Pool") && <AddButton dialog={<AddPool />}>Add pool</AddButton>;
   return (
     <Loaded query={useAll("Pool")}>
-      {(all, pools = sharedPools(all, "backups")) =>
+      {(all, pools = all.filter((pool) => !pool.spec.local && takesSchedules(pool))) =>
         pools.length === 0 ? (
           <div className="panel">
             <Empty icon={CalendarClock} title="No pool for backups" action={add}>

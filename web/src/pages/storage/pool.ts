@@ -20,6 +20,9 @@ export const supports = ({ status }: Pool, verb: PoolVerb): boolean => !!status.
 export const sharedPools = (pools: Pool[] | undefined, verb: PoolVerb): Pool[] =>
   pools?.filter((pool) => !pool.spec.local && supports(pool, verb)) ?? [];
 
+/** Those of a followed pool are for the VMs that this cluster has taken over. */
+export const takesSchedules = (pool: Pool): boolean => !!pool.spec.failover || supports(pool, "backups");
+
 export const BACKUP_TYPES: PoolType[] = ["directory", "nfs", "s3"];
 
 export function locationOf({ spec: { local, nfs, iscsi, ceph, san, s3, path } }: Pool): string {
@@ -79,6 +82,7 @@ export function poolSpecOf(type: PoolType, values: Values): Pool["spec"] {
     backup_key: values.optional("backup_key"),
     adopt: values.flag("adopt"),
     follow: values.flag("follow"),
+    failover: values.flag("failover"),
     maintenance: values.flag("maintenance"),
   };
 }

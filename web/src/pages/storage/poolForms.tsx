@@ -93,6 +93,15 @@ const LockTimeoutField = ({ lock_timeout_s }: Pool["spec"]): ReactNode => (
   />
 );
 
+const FailoverField = ({ failover }: Pool["spec"]): ReactNode => (
+  <Checkbox
+    name="failover"
+    label="Allow failovers"
+    hint="Clusters that share the pool may take VMs over from each other. This one then stops the VMs that another claims."
+    defaultChecked={failover}
+  />
+);
+
 function PoolFields({ type, pool }: { type: PoolType; pool?: Pool }): ReactNode {
   const [spec, hasFiles] = [pool?.spec ?? {}, type === "nfs" || type === "directory"];
   return (
@@ -137,6 +146,7 @@ export function AddPool(): ReactNode {
           hint="They are listed as they come, and can be restored. Nothing is written there."
         />
       )}
+      {BACKUP_TYPES.includes(type) && <FailoverField />}
       {type !== "iscsi" && (
         <Checkbox
           name="adopt"
@@ -158,6 +168,7 @@ export function EditPool({ pool }: { pool: Pool }): ReactNode {
     >
       <PoolFields type={type} pool={pool} />
       {BACKUP_TYPES.includes(type) && <EncryptionFields stored={pool.spec} />}
+      {BACKUP_TYPES.includes(type) && <FailoverField {...pool.spec} />}
       {type !== "local" && (
         <Checkbox
           name="maintenance"

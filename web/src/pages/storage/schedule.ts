@@ -23,17 +23,26 @@ export const placed = (
   spec: name === DEFAULT_SCHEDULE ? { backups: plan } : { schedules: { [name]: plan } },
 });
 
-export function timesText({ every_h = 24, at = "00:00", days = [], time_zone }: Schema["Timetable"]): string {
+export function timesText({
+  every_h = 24,
+  every_min,
+  at = "00:00",
+  days = [],
+  time_zone,
+}: Schema["Timetable"]): string {
   const [time, weekdays] = [`${at} ${time_zone || "UTC"}`, days.map(capitalized).join(", ")];
-  if (every_h === 24) return `${weekdays || "daily"} at ${time}`;
-  return `every ${every_h} h from ${time}${weekdays && `, on ${weekdays}`}`;
+  if (every_h === 24 && !every_min) return `${weekdays || "daily"} at ${time}`;
+  const interval = every_min ? `${every_min} min` : `${every_h} h`;
+  return `every ${interval} from ${time}${weekdays && `, on ${weekdays}`}`;
 }
 
 export const keepText = ({ keep = {} }: Plan): string =>
   PERIODS.flatMap((period) => (keep[period] ? `${keep[period]} ${period}` : [])).join(", ") || "all";
 
-export const timetableOf = (values: Values): Schema["Timetable"] => ({
-  every_h: values.integer("every_h"),
+export const timetableOf = (values: Values, every_min = values.integer("every_min")): Schema["Timetable"] => ({
+  // Older clients see only the hours.
+  every_h: every_min ? Math.ceil(every_min / 60) : values.integer("every_h"),
+  every_min,
   at: values.text("at"),
   time_zone: values.optional("time_zone"),
   days: values.all("days") as Schema["Weekday"][],

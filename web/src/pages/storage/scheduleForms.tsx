@@ -43,12 +43,25 @@ function SelectorField({ initial = "" }: { initial?: string }): ReactNode {
   );
 }
 
-const TimetableFields = ({ every_h = 24, at = "00:00", time_zone, days }: Schema["Timetable"]): ReactNode => (
+const TimetableFields = ({
+  every_h = 24,
+  every_min,
+  at = "00:00",
+  time_zone,
+  days,
+}: Schema["Timetable"]): ReactNode => (
   <>
     <Row>
       <Input name="at" label="Start time" type="time" defaultValue={at} required />
       <Input name="every_h" label="Interval, hours" inputMode="numeric" defaultValue={every_h} required />
     </Row>
+    <Input
+      name="every_min"
+      label="Interval, minutes"
+      inputMode="numeric"
+      hint="Optional. Replaces the hours."
+      defaultValue={every_min ?? ""}
+    />
     <SuggestingInput
       name="time_zone"
       label="Time zone"

@@ -9,6 +9,7 @@ import { Notice } from "../../ui/states";
 import { MigrationNotice } from "../activity/Migrations";
 import { TaskNotices } from "../activity/Tasks";
 import { projectOf } from "../vms/facts";
+import { Fills } from "./Fills";
 import { PendingChanges } from "./PendingChanges";
 
 export function Notices({ vm, isOnSummary }: { vm: Vm; isOnSummary: boolean }): ReactNode {
@@ -40,6 +41,7 @@ export function Notices({ vm, isOnSummary }: { vm: Vm; isOnSummary: boolean }): 
         <Notice tone="info">This VM is emulated, and slow: its host is not {vm.spec.arch}.</Notice>
       )}
       {current && <MigrationNotice migration={current} />}
+      <Fills vm={vm} />
       <TaskNotices about={vm} />
     </>
   );
