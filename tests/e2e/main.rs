@@ -20,6 +20,7 @@ mod ceph;
 mod certificates;
 mod clone;
 mod confinement;
+mod contexts;
 mod debian;
 mod declare;
 mod devices;

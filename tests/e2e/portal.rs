@@ -49,6 +49,16 @@ fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
 }
 
 #[test]
+fn users_switch_clusters_and_keep_recovery_plans() -> anyhow::Result<()> {
+    sealed::run(|_| {
+        let [first, second] = crate::contexts::two_clusters(1)?;
+        pool::share(&first, "nas", 1)?;
+        let controller = second.controller(1)?.pid.to_string();
+        run_against(playwright("sites.spec.ts").env("SECOND_CONTROLLER", controller), &first)
+    })
+}
+
+#[test]
 fn real_qemu_users_run_a_cluster_from_the_browser() -> anyhow::Result<()> {
     run("main.spec.ts", 1, "qemu")
 }
