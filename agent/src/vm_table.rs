@@ -69,7 +69,7 @@ struct Slot {
     /// The space of the disks that a migration would copy, as it is reported, MiB.
     taken_mib: Option<u64>,
     /// How far the disks of the process with this incarnation are filled.
-    fills: (Incarnation, BTreeMap<Name, dunlin_model::fill::FillProgress>),
+    fills: (Incarnation, BTreeMap<Name, dunlin_model::vm::fill::FillProgress>),
     firmware: firmware::Copies,
     /// Counts the reports on the guest, so that an older list does not undo a newer notice.
     news: u64,

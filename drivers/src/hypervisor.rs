@@ -16,7 +16,6 @@
 
 mod guest;
 mod launch;
-mod origin;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,24 +23,24 @@ use std::time::Duration;
 use async_trait::async_trait;
 use dunlin_model::Name;
 use dunlin_model::capabilities::{DriverCapabilities, DriverName};
-use dunlin_model::fill::FillProgress;
 use dunlin_model::guest::{AgentCommand, GuestFacts, KeyPress, MemoryRange, Program, Ran};
 use dunlin_model::migration::Endpoint;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::statistics::GuestStatistics;
+use dunlin_model::vm::fill::FillProgress;
 use dunlin_model::{Incarnation, VmId};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{broadcast, watch};
 
 use crate::DriverError;
 use crate::nbd::{Changes, NbdDisk};
+pub use crate::origin::{ORIGIN_FILE, Origin, SharedOrigin};
 pub use guest::{DiskMove, DiskMoveState, Foreign, Guest, Halted, Notice, Run, Send};
 pub use launch::{
     Adjustment, ChangeLog, Credentials, Device, DeviceName, Launch, LaunchCdrom, LaunchDevice, LaunchDisk,
     LaunchMode, LaunchNic, NetworkSource, OnPercent, SnapshotDisk, SnapshotFirmware, SnapshotParts,
     SnapshotSource, Terms,
 };
-pub use origin::{ORIGIN_FILE, Origin, SharedOrigin};
 
 /// Longest time that [`Hypervisor::freeze`] stops a guest's file systems. A copy of its disks begins within
 /// seconds, and programs in the guest that write have to wait until then.

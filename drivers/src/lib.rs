@@ -22,6 +22,7 @@ pub mod libvirt;
 mod logs;
 pub mod lxc;
 pub mod nbd;
+mod origin;
 mod own_thread;
 pub mod passthrough;
 mod picture;

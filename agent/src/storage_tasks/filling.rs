@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use dunlin_model::fill::FillProgress;
+use dunlin_drivers::error::{DriverError, DriverErrorKind};
+use dunlin_model::vm::fill::FillProgress;
 use dunlin_storage::limits::under_way::UnderWay;
 
 use crate::host::Host;
@@ -43,6 +44,9 @@ async fn step(host: &Host, of: &Unfilled) {
     };
     match driver.fill_disk(of.vm, of.disk.clone(), origin, of.fill.bandwidth_mib_s).await {
         Ok(progress) => host.vms.note_fill(of, progress),
+        Err(DriverError { kind: DriverErrorKind::Refused, message: problem, .. }) => {
+            host.vms.note_fill(of, FillProgress { percent: 0, problem });
+        }
         Err(error) => tracing::debug!(vm = %of.vm, disk = %of.disk, %error, "a disk is not being filled"),
     }
 }

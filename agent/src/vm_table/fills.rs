@@ -2,7 +2,7 @@
 
 use dunlin_drivers::hypervisor::Run;
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::fill::{Fill, FillProgress};
+use dunlin_model::vm::fill::{Fill, FillProgress};
 use dunlin_model::{Incarnation, Name, VmId};
 
 use super::VmTable;

@@ -1,4 +1,4 @@
-//! Serves the [origin](crate::hypervisor::Origin) of a disk to its guest's QEMU. Unlike [`export`](super::export()), it handles requests side by
+//! Serves the [origin](crate::origin::Origin) of a disk to its guest's QEMU. Unlike [`export`](super::export()), it handles requests side by
 //! side, outlasts errors, and says where the disk is empty.
 
 use std::io;
@@ -16,8 +16,8 @@ use super::{
     ACKNOWLEDGED, CHUNK, DATA, DONE, EXPORT_NAME, FAILURE, FIXED_NEWSTYLE, INIT, OPTION, OPTION_REPLY, READ,
     READS_MAX, STRUCTURED_REPLY, WORDS_BYTES_MAX, ZEROES_BYTES,
 };
-use crate::hypervisor::{Origin, SharedOrigin};
 use crate::on_own_thread;
+use crate::origin::{Origin, SharedOrigin};
 
 /// After so long a request fails, and its guest is paused. Storage that is gone may never respond.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(20);

@@ -22,7 +22,8 @@ pub(super) struct Access {
     pub(super) data_file: Option<Box<Access>>,
     /// The backing file, with its format. `None`: QEMU opens the one that the file names, if any.
     pub(super) backing: Option<Box<(String, Access)>>,
-    /// The block node that stands for the backing file of a disk that is not filled yet.
+    /// The block node that stands for the backing file of a disk that is not filled yet. It is added on its own and referred to by name:
+    /// to options that stand inline, QEMU would add the file name in the header.
     pub(super) origin: Option<Value>,
 }
 
@@ -67,7 +68,7 @@ impl Access {
             format["data-file"] = data_file.file_options(read_only, cache);
         }
         if let Some(origin) = &self.origin {
-            format["backing"] = origin.clone();
+            format["backing"] = origin["node-name"].clone();
         }
         if let Some((driver, below)) = self.backing.as_deref() {
             let file = below.file_options(true, cache);

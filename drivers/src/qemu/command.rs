@@ -372,7 +372,9 @@ pub(super) fn is_read_only(launch: &Launch, disk: &LaunchDisk) -> bool {
 /// view for the guest is added.
 fn drive(words: &mut Words, launch: &Launch, index: usize, disk: &LaunchDisk, access: &Access) {
     let node = node(index);
-    for part in nodes(disk, &node, is_read_only(launch, disk), access) {
+    for part in
+        access.origin.clone().into_iter().chain(nodes(disk, &node, is_read_only(launch, disk), access))
+    {
         words.pair("-blockdev", part.to_string());
     }
     if is_filled_read_only(launch, disk) {
@@ -452,7 +454,7 @@ fn attach(words: &mut Words, launch: &Launch, ports: &PciPorts, threads: u32) {
         let tail = format!(
             "drive={drive},bootindex={}{}",
             order.index(&disk_key(&disk.name)),
-            disk_device::words(disk)
+            disk_device::words(disk, launch.origins.contains_key(&disk.name))
         );
         // ATA has no read-only hard disks.
         let model = if disk.read_only { "ide-cd" } else { "ide-hd" };

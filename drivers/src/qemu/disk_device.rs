@@ -11,12 +11,12 @@ use crate::hypervisor::LaunchDisk;
 const LOCAL_WWN: u64 = 3 << 60;
 
 /// The properties, by QEMU's names.
-pub(super) fn properties(disk: &LaunchDisk) -> Vec<(&'static str, Value)> {
+pub(super) fn properties(disk: &LaunchDisk, has_origin: bool) -> Vec<(&'static str, Value)> {
     let mut told = Vec::new();
     if let Some(is_on) = caching::of_device(disk.cache) {
         told.push(("write-cache", json!(is_on)));
     }
-    if let Some(policy) = halt::on_error(disk) {
+    if let Some(policy) = halt::on_error(disk, has_origin) {
         told.extend([("werror", json!(policy)), ("rerror", json!(policy))]);
     }
     if let Some(bytes) = disk.sector_bytes {
@@ -45,11 +45,11 @@ pub(super) fn properties(disk: &LaunchDisk) -> Vec<(&'static str, Value)> {
 }
 
 /// The properties as the end of an option on the command line.
-pub(super) fn words(disk: &LaunchDisk) -> String {
+pub(super) fn words(disk: &LaunchDisk, has_origin: bool) -> String {
     let word = |(name, value): (&str, Value)| match value {
         Value::String(text) => format!(",{name}={text}"),
         Value::Bool(is_on) => format!(",{name}={}", if is_on { "on" } else { "off" }),
         other => format!(",{name}={other}"),
     };
-    properties(disk).into_iter().map(word).collect()
+    properties(disk, has_origin).into_iter().map(word).collect()
 }

@@ -266,7 +266,7 @@ impl Hypervisor for Qemu {
         disk: dunlin_model::Name,
         origin: crate::hypervisor::SharedOrigin,
         max_mib_s: u64,
-    ) -> DriverResult<dunlin_model::fill::FillProgress> {
+    ) -> DriverResult<dunlin_model::vm::fill::FillProgress> {
         match self.ask(vm, Verb::Fill(disk, origin, max_mib_s), VERB_DEADLINE).await? {
             Answer::Fill(progress) => Ok(progress),
             _ => Err(another("fill_disk")),

@@ -2,7 +2,7 @@
 //! failure it is simply started again.
 
 use dunlin_model::Name;
-use dunlin_model::fill::FillProgress;
+use dunlin_model::vm::fill::FillProgress;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
@@ -25,9 +25,13 @@ impl Owner {
         }
         let (id, folder) = (format!("fill-{node}"), SharedFolder::of(&self.dir, &self.record));
         let nodes = self.qmp.run("query-named-block-nodes", json!({ "flat": true })).await?;
-        if find(&nodes, "node-name", &node).is_some_and(|found| found["backing_file_depth"] == 0) {
+        if find(&nodes, "node-name", &node).is_some_and(stands_alone) {
             // The header is written without a flush.
             self.flush(&node).await?;
+            let name = super::origins::node(disk)["node-name"].take();
+            if name.as_str().is_some_and(|name| find(&nodes, "node-name", name).is_some()) {
+                self.qmp.run("blockdev-del", json!({ "node-name": name })).await?;
+            }
             self.record.filling.remove(disk);
             self.origins.end(disk);
             return Ok(FillProgress::DONE);
@@ -64,6 +68,11 @@ impl Owner {
             None => Ok(()),
         }
     }
+}
+
+/// Does neither the node nor the header of its file refer to an origin? In a flat list, `backing_file_depth` is always 0.
+fn stands_alone(node: &Value) -> bool {
+    node["image"].is_object() && node["image"]["backing-filename"].is_null() && node["backing_file"].is_null()
 }
 
 fn find<'a>(list: &'a Value, key: &str, value: &str) -> Option<&'a Value> {

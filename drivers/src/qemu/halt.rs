@@ -20,11 +20,11 @@ use crate::hypervisor::{Halted, LaunchDisk};
 /// once, and fails again within milliseconds if there is still no space.
 const TRIAL: Duration = Duration::from_secs(1);
 
-/// What QEMU does when an I/O operation on the disk fails. `stop` for storage that other hosts reach too: it may be
+/// What QEMU does when an I/O operation on the disk fails. `stop` for storage that other hosts reach too, and for a disk with an origin: these may be
 /// unreachable for a while, and the guest is stopped until then. `None`: QEMU's default, which stops the guest only
 /// if there is no space, and reports other errors to it.
-pub(super) fn on_error(disk: &LaunchDisk) -> Option<&'static str> {
-    disk.shared.then_some("stop")
+pub(super) fn on_error(disk: &LaunchDisk, has_origin: bool) -> Option<&'static str> {
+    (disk.shared || has_origin).then_some("stop")
 }
 
 impl Owner {

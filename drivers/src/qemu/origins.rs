@@ -29,7 +29,9 @@ fn socket(disk: &Name) -> String {
 /// The block node by which QEMU reads the origin of a disk.
 pub(super) fn node(disk: &Name) -> Value {
     let server = json!({ "type": "unix", "path": socket(disk) });
-    json!({ "driver": "nbd", "server": server, "reconnect-delay": RECONNECT_S, "read-only": true })
+    json!({
+        "driver": "nbd", "node-name": socket(disk), "server": server, "reconnect-delay": RECONNECT_S, "read-only": true,
+    })
 }
 
 impl Origins {

@@ -213,7 +213,7 @@ impl Owner {
             None => self.virtio_disk(port).await?,
         };
         let names = [("id", json!(pci::id(port))), ("drive", json!(node))];
-        for (name, value) in disk_device::properties(disk).into_iter().chain(names) {
+        for (name, value) in disk_device::properties(disk, false).into_iter().chain(names) {
             device[name] = value;
         }
         self.qmp.run("device_add", device).await?;

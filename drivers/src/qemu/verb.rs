@@ -157,7 +157,7 @@ pub(super) enum Answer {
     Picture(Vec<u8>),
     Memory(Vec<u8>),
     Statistics(GuestStatistics),
-    Fill(dunlin_model::fill::FillProgress),
+    Fill(dunlin_model::vm::fill::FillProgress),
     /// A connection to the VNC server.
     Display(tokio::net::UnixStream),
     /// A connection to an NBD server with the disk.

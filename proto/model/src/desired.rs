@@ -294,7 +294,7 @@ pub struct Assignment {
     pub settings: Option<SettingsVersion>,
     /// Disks that are filled from their backups while the guest runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub fills: BTreeMap<Name, crate::fill::Fill>,
+    pub fills: BTreeMap<Name, crate::vm::fill::Fill>,
 }
 
 /// A version of the settings of a VM. By it a restored cluster tells whether a host has other settings than the backup.

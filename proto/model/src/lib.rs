@@ -37,7 +37,6 @@ pub mod document;
 pub mod event;
 pub mod fault;
 pub mod fields;
-pub mod fill;
 pub mod fnv;
 pub mod guest;
 pub mod ha;

@@ -84,7 +84,7 @@ pub struct ObservedVm {
     pub settings: Option<SettingsVersion>,
     /// How far the process has filled its disks from their backups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub fills: BTreeMap<Name, crate::fill::FillProgress>,
+    pub fills: BTreeMap<Name, crate::vm::fill::FillProgress>,
 }
 
 /// A guest on one of the cluster's hosts that the cluster does not manage.

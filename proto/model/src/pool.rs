@@ -59,7 +59,7 @@ pub struct PoolSpec {
     /// If the directory belongs to a pool of another cluster, take it over. The other cluster can no longer use it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopt: bool,
-    /// The storage belongs to another cluster. This one lists its backups and restores from them, and writes nothing there.
+    /// The storage belongs to another cluster. This one lists its backups and restores from them. It changes none of them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follow: bool,
     /// The host that creates the directory if it is missing, until the pool is prepared. None: the directory has to exist.

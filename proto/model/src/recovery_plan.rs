@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::invalid::in_range;
-use crate::selector::LabelSelector;
 use crate::{Invalid, Name, RecoveryPlanId, Resource, Timestamp, bandwidth};
 
 /// Most VMs of one task: its report is one write.
@@ -44,9 +43,8 @@ pub struct RecoveryPlanSpec {
 }
 
 impl RecoveryPlanSpec {
-    /// Refuses a selector that cannot be read, and numbers that are out of range.
+    /// Refuses numbers that are out of range.
     pub fn validate(&self) -> Result<(), Invalid> {
-        LabelSelector::parse(&self.vms).map_err(|e| Invalid::new("spec.vms", e.problem, e.allowed))?;
         in_range("spec.rpo_min", self.rpo_min.into(), 1..=RPO_MAX_MIN)?;
         in_range("spec.networks (entries)", self.networks.len() as u64, 0..=MAPPED_MAX)?;
         in_range("spec.pools (entries)", self.pools.len() as u64, 0..=MAPPED_MAX)?;

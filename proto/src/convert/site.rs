@@ -21,7 +21,7 @@ objects! {
 }
 
 mod fill {
-    use dunlin_model::fill as model;
+    use dunlin_model::vm::fill as model;
 
     use super::{Invalid, Wire, missing, read, v1};
 

@@ -165,41 +165,6 @@ fn settings(restored_at: dunlin_model::Incarnation) -> SettingsVersion {
 }
 
 pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
-    let sets = [(); 2].map(|()| btree_set(name(), 0..2));
-    let files = (vec("/[a-z]{1,8}", 0..3), any::<bool>(), images(), sets, labels(), of(incarnation()));
-    let parts = (incarnation(), of(incarnation()), vm_spec(), role(), of(built()), files);
-    let assignment =
-        (uuid(), name(), parts).prop_map(|(vm, name, (incarnation, continues, spec, role, built, files))| {
-            let (named, drop_saved, disk_copies, [restored_disks, unsure_disks], labels, firmware) = files;
-            let earlier_boot_disk = dunlin_model::vm::BootDisk::of(&spec.disks);
-            Assignment {
-                vm: VmId(vm),
-                ha: Default::default(),
-                name,
-                incarnation,
-                continues,
-                spec: spec.into(),
-                role,
-                built: built.map(Into::into),
-                named,
-                drop_saved,
-                disk_copies,
-                restored_disks,
-                unsure_disks,
-                labels,
-                firmware,
-                devices: Vec::new(),
-                pinning: firmware.iter().map(|_| PinnedNode { node: 1, cpus: vec![3, 7] }).collect(),
-                generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
-                made_disks: Default::default(),
-                carried_volumes: Default::default(),
-                fills: Default::default(),
-                repeated_changes: u32::from(drop_saved),
-                earlier_boot_disk,
-                kept_in_pools: Default::default(),
-                settings: firmware.map(settings),
-            }
-        });
     let about = (of(snapshot::order()), of(disk_move()), of(name()));
     let order = (uuid(), uuid(), incarnation(), act(), any::<bool>(), about).prop_map(
         |(task, vm, incarnation, act, cancel, (snapshot, disk_move, pool))| ActOrder {
@@ -215,7 +180,7 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
         },
     );
     let files = (images(), pools(), volumes(), backups(), catalogs());
-    (uuid(), any::<u64>(), vec(assignment, 0..4), vec(order, 0..3), files)
+    (uuid(), any::<u64>(), vec(assignment(), 0..4), vec(order, 0..3), files)
         .prop_map(|(host, generation, assignments, acts, (images, pools, volumes, backups, catalogs))| {
             DesiredSet {
                 host: HostId(host),
@@ -234,4 +199,41 @@ pub(crate) fn desired() -> BoxedStrategy<DesiredSet> {
             }
         })
         .boxed()
+}
+
+fn assignment() -> impl Strategy<Value = Assignment> {
+    let sets = [(); 2].map(|()| btree_set(name(), 0..2));
+    let files = (vec("/[a-z]{1,8}", 0..3), any::<bool>(), images(), sets, labels(), of(incarnation()));
+    let parts = (incarnation(), of(incarnation()), vm_spec(), role(), of(built()), files);
+    (uuid(), name(), parts).prop_map(|(vm, name, (incarnation, continues, spec, role, built, files))| {
+        let (named, drop_saved, disk_copies, [restored_disks, unsure_disks], labels, firmware) = files;
+        let earlier_boot_disk = dunlin_model::vm::BootDisk::of(&spec.disks);
+        Assignment {
+            vm: VmId(vm),
+            ha: Default::default(),
+            name,
+            incarnation,
+            continues,
+            spec: spec.into(),
+            role,
+            built: built.map(Into::into),
+            named,
+            drop_saved,
+            disk_copies,
+            restored_disks,
+            unsure_disks,
+            labels,
+            firmware,
+            devices: Vec::new(),
+            pinning: firmware.iter().map(|_| PinnedNode { node: 1, cpus: vec![3, 7] }).collect(),
+            generation_id: firmware.map(|number| uuid::Uuid::from_u128(number.0.into())),
+            made_disks: Default::default(),
+            carried_volumes: Default::default(),
+            fills: Default::default(),
+            repeated_changes: u32::from(drop_saved),
+            earlier_boot_disk,
+            kept_in_pools: Default::default(),
+            settings: firmware.map(settings),
+        }
+    })
 }

@@ -150,7 +150,7 @@ pub struct CreateArgs {
     /// `pool verify` adds its backups
     #[arg(long)]
     adopt: bool,
-    /// Only read the backups of the cluster that owns the storage: they are listed as they come, and can be restored
+    /// Follow the backups of the cluster that owns the storage: they are listed as they come, and can be restored or taken over
     #[arg(long, conflicts_with_all = ["adopt", "encrypt", "ceph", "san", "iscsi"])]
     follow: bool,
     /// Declare that the directory's file locks work across hosts and block a host that has lost its locks; highly available VMs then

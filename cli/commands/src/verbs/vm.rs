@@ -259,9 +259,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Export(args) => Box::pin(export::run(session, &args)).await,
         VmVerb::List(args) => list::run(session, args).await,
         VmVerb::Adopt(args) => adoption::adopt(session, args).await,
-        VmVerb::Release(args) => {
-            each(session, &args.names, async |name| adoption::release(session, name, args.wait).await).await
-        }
+        VmVerb::Release(args) => release(session, &args).await,
         VmVerb::Show { name, watch: false } => objects::show(session, Kind::Vm, &name).await,
         VmVerb::Show { name, watch: true } => follow(session, &name).await,
         VmVerb::Start(vms) => {
@@ -321,6 +319,10 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         VmVerb::Hardware(verb) => guest_hardware::run(session, verb).await,
         VmVerb::Xml { name } => print_xml(session, name).await,
     }
+}
+
+async fn release(session: &Session, args: &VmActArgs) -> Result<(), Failure> {
+    each(session, &args.names, async |name| adoption::release(session, name, args.wait).await).await
 }
 
 async fn transfer(session: &Session, vms: VmChoice, args: &TransferArgs) -> Result<(), Failure> {

@@ -41,7 +41,10 @@ impl Store {
 
     fn site_record(&self, cluster: ClusterId) -> Result<Option<SiteRecord>, BackupError> {
         let Some(stored) = self.backend.read_file(&path(cluster))? else { return Ok(None) };
-        let damaged = |why: String| BackupError::Damaged { path: path(cluster).into(), why };
+        let damaged = |why: String| BackupError::Damaged {
+            path: path(cluster).into(),
+            why: format!("{why}; its cluster writes it again, and if that is lost, delete the file"),
+        };
         let bytes = self.unseal(cluster.0.as_bytes(), stored).map_err(|e| damaged(e.to_string()))?;
         let record: SiteRecord = serde_json::from_slice(&bytes).map_err(|e| damaged(e.to_string()))?;
         (record.cluster == cluster)

@@ -8,7 +8,7 @@ use dunlin_drivers::hypervisor::{ORIGIN_FILE, SharedOrigin};
 use dunlin_drivers::qemu::{DiskFile, awaits_origin, make_qcow2};
 use dunlin_model::VmId;
 use dunlin_model::capabilities::DriverName;
-use dunlin_model::fill::Fill;
+use dunlin_model::vm::fill::Fill;
 use dunlin_model::vm::{Disk, DiskFormat};
 
 use super::{Need, Volume, VolumeError, Volumes};

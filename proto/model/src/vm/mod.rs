@@ -29,6 +29,7 @@ pub mod cpu_tune;
 pub mod device;
 mod excess;
 pub mod fields;
+pub mod fill;
 pub mod firmware;
 mod floppy;
 pub mod fw_cfg;
@@ -308,7 +309,7 @@ pub struct VmStatus {
     pub earlier_boot_disk: Option<BootDisk>,
     /// Disks that are still being copied from their backups. That goes on whenever the VM runs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub fills: BTreeMap<Name, crate::fill::Fill>,
+    pub fills: BTreeMap<Name, crate::vm::fill::Fill>,
 }
 
 /// A MAC address that two network cards on one network have. What is sent to it reaches only one of them.
