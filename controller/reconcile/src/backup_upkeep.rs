@@ -17,6 +17,8 @@ use super::drain::uid_of;
 pub(super) const TRIES_MAX: usize = 3;
 /// Pause between a failed try and the next one, ms: a full pool or a busy VM is the same a moment later.
 pub(super) const RETRY_MS: u64 = 15 * 60_000;
+/// The same after the first failure to list the backups of another site, ms. A planned failover waits two minutes for the last one.
+const RELIST_MS: u64 = 20_000;
 
 pub(super) fn step(state: &State, now: Timestamp, commands: &mut Vec<Command>) {
     let damage_met = damage_met(state);
@@ -81,7 +83,9 @@ fn start(state: &State, now: Timestamp, pool: &Pool, act: Act, cause: &[u64]) ->
     };
     let tried: Vec<_> = (0..TRIES_MAX).map_while(|tries| state.task(uid_of_try(tries))).collect();
     let may_try = tried.last().is_none_or(|last| {
-        let has_rested = last.status.ended.is_some_and(|ended| now.millis_since(ended) >= RETRY_MS);
+        let is_urgent = act == Act::ListBackups && tried.len() == 1 && last.status.phase == TaskPhase::Failed;
+        let pause_ms = if is_urgent { RELIST_MS } else { RETRY_MS };
+        let has_rested = last.status.ended.is_some_and(|ended| now.millis_since(ended) >= pause_ms);
         has_rested && last.status.phase != TaskPhase::Cancelled
     });
     if !may_try || tried.len() == TRIES_MAX {

@@ -96,6 +96,7 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             | Object::User(_) => {}
         }
     }
+    hosts.extend(super::site::concerned(before, now, observed));
     if others_stand_in {
         let all = [before, now].into_iter().flat_map(State::all_stand_ins);
         hosts.extend(all.flat_map(|(host, vm)| vm.status.last_host.into_iter().chain([host])));

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::migration::{Migration, MigrationPhase};
 use dunlin_model::task::Act;
-use dunlin_model::vm::{LOST_WITH_HOST, Vm};
+use dunlin_model::vm::{LOST_WITH_HOST, Vm, VmPhase};
 use dunlin_model::{Timestamp, VmId};
 use dunlin_scheduler::{HostIdx, Placer, Reason, Request, Snapshot, Standby, keep_spare, place};
 use dunlin_state::{Command, State};
@@ -93,6 +93,30 @@ impl Placement {
         commands.extend(starts.into_iter().chain(moves));
         commands
     }
+}
+
+/// Binds each waiting VM or says why it has no host, as if no VM had to wait for its turn. For forecasts on a copy of the state.
+#[must_use]
+pub fn place_at_once(state: &State, observed: &Observed, now: Timestamp) -> Vec<Command> {
+    let mut pending: Vec<&Vm> = state.active_vms().filter(|vm| vm.status.phase == VmPhase::Pending).collect();
+    pending.sort_by_key(|vm| (vm.spec.start_order.as_ref().map(|start| start.order), precedence(vm)));
+    let (mut mirror, mut commands) = (None, Vec::new());
+    let mut places = Places::new(Mirror::current(&mut mirror, state, observed, now), pending.len());
+    for vm in pending {
+        let refusal = obstacle(state, observed, vm).or_else(|| {
+            places
+                .bind(state, vm, &mut commands)
+                .map(|(_, reason, message)| (reason.clone(), message.clone()))
+        });
+        let (vm, generation) = (vm.metadata.uid, vm.metadata.generation);
+        commands.extend(refusal.map(|(reason, message)| Command::ExplainPending {
+            vm,
+            generation,
+            reason,
+            message,
+        }));
+    }
+    commands
 }
 
 /// The order in which highly available VMs get room, as the forecast assumes it.

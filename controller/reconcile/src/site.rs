@@ -4,19 +4,20 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus};
+use dunlin_model::network::SecurityGroupSpec;
 use dunlin_model::pool::Pool;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::site_record::{Claim, Handover, Inventory, Response};
 use dunlin_model::task::{Act, TaskSpec};
-use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_model::{BackupId, Kind, Labels, Metadata, Name, TaskId, Timestamp, VmId};
+use dunlin_model::vm::{Disk, Power, Vm, VmPhase};
+use dunlin_model::{BackupId, HostId, Kind, Labels, Metadata, Name, TaskId, Timestamp, VmId};
 use dunlin_state::command::{ObjectWrite, SiteChange};
 use dunlin_state::site_records::{Bar, Sites};
 use dunlin_state::{Command, SITE_VMS_MAX, Stamp, State, Write, apply};
 use uuid::Uuid;
 
 use super::drain::uid_of;
-use super::observed::{Observed, Sight};
+use super::observed::Observed;
 
 /// Time that a guest gets to shut down for a planned failover, s.
 const SHUTDOWN_S: u64 = 300;
@@ -96,6 +97,9 @@ fn hand_over(
         _ if vm.status.saved.is_some() => return refused("its saved memory would be lost; start it first"),
         _ => {}
     }
+    if let Some(backup) = unchanged_backup(vm).filter(|_| !is_on && !has_host) {
+        return Step::Done(Handover::BackedUp(backup));
+    }
     if let Some(why) = State::why_filling(vm) {
         return refused(why);
     }
@@ -109,7 +113,8 @@ fn hand_over(
     };
     let write =
         match (vm.status.phase, state.task(TaskId(uid("shutdown"))), state.backup(BackupId(uid("backup")))) {
-            (VmPhase::Pending, ..) => return stop(),
+            // It has no guest to shut down, and gets none while it is claimed.
+            (VmPhase::Pending | VmPhase::Starting | VmPhase::Failed, ..) if is_on => return stop(),
             (.., Some(backup)) => return outcome_of(backup),
             _ if !is_on && !has_host => last_backup(vm, pool, uid("backup")),
             (VmPhase::Running | VmPhase::Paused, None, _) if is_on => shutdown(vm, uid("shutdown")),
@@ -135,6 +140,16 @@ fn hand_over(
         }
         Err(refusal) => refused(refusal.message),
     }
+}
+
+/// The backup of a VM that has not run since it was restored from it, and has no other disk.
+fn unchanged_backup(vm: &Vm) -> Option<BackupId> {
+    let source = |disk: &Disk| {
+        let is_waiting = vm.status.is_new() || vm.status.unmade_disks.contains(&disk.name);
+        disk.backup().filter(|_| is_waiting && vm.status.fills.contains_key(&disk.name))?.uid
+    };
+    let sources: BTreeSet<_> = vm.spec.disks.iter().map(source).collect();
+    sources.first().copied().flatten().filter(|_| sources.len() == 1)
 }
 
 fn outcome_of(backup: &Backup) -> Step {
@@ -241,31 +256,61 @@ fn inventory(state: &State, pool: &Pool) -> Inventory {
             }
         }
     }
+    let peers =
+        |spec: &SecurityGroupSpec| Vec::from_iter(spec.rules.iter().filter_map(|rule| rule.group.clone()));
+    let mut named: Vec<Name> = inventory.groups.values().flat_map(peers).collect();
+    while let Some(name) = named.pop() {
+        if let Some(group) =
+            state.security_group_named(&name).filter(|_| !inventory.groups.contains_key(&name))
+        {
+            named.extend(peers(&group.spec));
+            inventory.groups.insert(name, group.spec.clone());
+        }
+    }
     let own = pool.spec.plans().map(|(name, plan)| {
         (name, dunlin_model::backup_plan::BackupPlan { copy_from: None, ..plan.clone() })
     });
     Inventory { schedules: own.collect(), ..inventory }
 }
 
-/// Why a VM must not start yet: another site may have taken it while this one was off. An agent that was running all along knows better.
-pub(super) fn unread_claims(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
-    let is_read = |pool: &Pool, sites: &Sites| {
-        let is_known = |(site, sequence): (_, &u64)| {
-            sites.others.get(site).is_some_and(|known| known.sequence >= *sequence)
-        };
-        state.hosts().any(|host| {
-            let read = host
-                .status
-                .capabilities
-                .sites
-                .get(&pool.metadata.name)
-                .and_then(|seen| seen.sequences.as_ref());
-            read.is_some_and(|read| read.iter().all(is_known))
-                && matches!(observed.sight(state, host.metadata.uid), Sight::Seen(_))
+/// Has a host read the records since it last started, and does the state have them? An agent that was running all along knows better.
+fn are_read(state: &State, observed: &Observed, (pool, sites): (&Pool, &Sites)) -> bool {
+    let is_known =
+        |(site, sequence): (_, &u64)| sites.others.get(site).is_some_and(|known| known.sequence >= *sequence);
+    state.hosts().any(|host| {
+        let read =
+            host.status.capabilities.sites.get(&pool.metadata.name).and_then(|seen| seen.sequences.as_ref());
+        // What the state has from an earlier session may be from before a power cut.
+        read.is_some_and(|read| read.iter().all(is_known))
+            && observed.host(host.metadata.uid).is_some_and(|view| view.session == host.status.session)
+    })
+}
+
+/// The hosts that are affected if other sites' records have changed or were read. No object shows that.
+pub(super) fn concerned(before: &State, now: &State, observed: &Observed) -> Vec<HostId> {
+    let sequences =
+        |sites: &Sites| Vec::from_iter(sites.others.values().map(|site| (site.cluster, site.sequence)));
+    let is_news = |(pool, sites): &(&Pool, &Sites)| {
+        before.sites_in(pool.metadata.uid).is_none_or(|old| {
+            sequences(old) != sequences(sites)
+                || are_read(before, observed, (pool, old)) != are_read(now, observed, (pool, sites))
         })
     };
+    let pools: Vec<_> = now.site_pools().filter(is_news).collect();
+    let starting =
+        now.active_vms().take_while(|_| !pools.is_empty()).filter(|vm| vm.status.phase == VmPhase::Starting);
+    starting
+        .filter_map(|vm| vm.status.host)
+        .chain(pools.iter().filter_map(|(pool, _)| pool.status.keeper))
+        .collect()
+}
+
+/// Why a VM must not start yet: another site may have taken it while this one was off.
+pub(super) fn unread_claims(state: &State, observed: &Observed, vm: &Vm) -> Option<(String, String)> {
+    let is_shared =
+        |(pool, sites): (&Pool, &Sites)| sites.held(vm.metadata.uid) > 0 || has_backup_in(state, vm, pool);
     let (pool, _) =
-        state.site_pools().find(|(pool, sites)| has_backup_in(state, vm, pool) && !is_read(pool, sites))?;
+        state.site_pools().find(|shared| is_shared(*shared) && !are_read(state, observed, *shared))?;
     let pool = &pool.metadata.name;
     let message = format!(
         "no host has read in pool {pool} whether another site has taken it over; if that is certain not to be so, run `dunlin pool set {pool} --failover off`"

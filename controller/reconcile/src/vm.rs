@@ -1,7 +1,7 @@
 //! What follows from the hosts' reports for each VM. During Switching, the migration of a VM decides that.
 
-use dunlin_model::fill::{Fill, FillProgress};
 use dunlin_model::guest::GuestFacts;
+use dunlin_model::vm::fill::{Fill, FillProgress};
 use std::collections::BTreeSet;
 
 use dunlin_model::migration::MigrationPhase;

@@ -20,6 +20,7 @@ mod pinning;
 mod pools;
 mod refusals;
 mod restore;
+mod sites;
 mod sizing;
 #[cfg(test)]
 mod tests;
@@ -175,6 +176,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     networks::networks(state, &mut found);
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
+    sites::sites(state, &mut found);
     restore::images(members, &mut found);
     restore::own_backups(state, &mut found);
     restore::restore(state, &mut found);

@@ -13,6 +13,7 @@ use dunlin_model::{
 };
 
 use crate::admission::Path;
+use crate::cluster::found;
 use crate::command::{Command, NewVm, Stamp, TrustChange, Write};
 use crate::draft::Draft;
 use crate::host::note_unknown_guests;
@@ -96,9 +97,7 @@ fn dispatch(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
 fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
     match command {
         Command::Write { write, .. } => dispatch_write(draft, write),
-        Command::FoundCluster { uid, name, controllers: all, level } => {
-            cluster::found(draft, *uid, name, all, *level)
-        }
+        Command::FoundCluster { uid, name, controllers: all, level } => found(draft, *uid, name, all, *level),
         Command::SetControllers { controllers } => cluster::set_controllers(draft, controllers),
         Command::RaiseLevel { to } => cluster::raise_level(draft, *to),
         Command::Acknowledge { id, is_acknowledged } => cluster::acknowledge(draft, id, *is_acknowledged),
@@ -114,8 +113,8 @@ fn carry_out(draft: &mut Draft, command: &Command) -> Result<(), Rejected> {
         }
         Command::CloseSession { host, session, message } => close_session(draft, *host, *session, message),
         Command::SetCapabilities { host, session, capabilities } => {
-            host::set_capabilities(draft, *host, *session, capabilities)
-                .and_then(|()| note_pools(draft, *host))
+            host::set_capabilities(draft, *host, *session, capabilities)?;
+            note_pools(draft, *host)
         }
         Command::Strangers { host, session, found } => note_unknown_guests(draft, *host, *session, found),
         Command::BindVm { vm, generation, incarnation, host, why } => {
@@ -233,7 +232,9 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
         }
         Act::RemoveLeftovers { uids } => pool_leftovers::remove(draft, uid, name, spec, uids),
         Act::AdoptPool | Act::ForgetPool { .. } => pool_ownership::change(draft, uid, name, spec),
-        Act::LimitFill { bandwidth_mib_s } => vm::fill::limit(draft, (uid, name), spec, *bandwidth_mib_s),
+        Act::LimitFill { bandwidth_mib_s } => {
+            crate::fill_limit::set(draft, (uid, name), spec, *bandwidth_mib_s)
+        }
         _ => act::create(draft, uid, name, spec),
     }
 }

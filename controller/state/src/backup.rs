@@ -140,6 +140,12 @@ pub(crate) fn refuse_needed(state: &State, backup: &Backup) -> Result<(), Reject
         let message = format!("backup {name} is being copied to pool {}", copy.spec.pool);
         return Err(Rejected::new(ErrorCode::InUse, message));
     }
+    if let Some(site) = state.site_relying_on(backup) {
+        let message = format!(
+            "backup {name} is needed until cluster {site}, which has taken the VM over, has backed it up"
+        );
+        return Err(Rejected::new(ErrorCode::InUse, message));
+    }
     let Some(vm) = disks::backup_disk::awaiting(state, name) else { return Ok(()) };
     let until = if vm.status.fills.is_empty() { "that runs" } else { "its disks are filled" };
     let message = match backup.status.project.as_ref().is_none_or(|project| *project == vm.spec.project) {

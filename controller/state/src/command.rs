@@ -387,7 +387,7 @@ pub enum Write {
         notes: Vec<String>,
         /// The disks that are filled while the VM runs.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-        fills: BTreeMap<Name, dunlin_model::fill::Fill>,
+        fills: BTreeMap<Name, dunlin_model::vm::fill::Fill>,
         /// `CreateVm` or `UpdateVm`.
         write: Box<Write>,
     },
@@ -491,7 +491,7 @@ pub enum Seen {
     /// Progress of a start ("fetching image debian").
     Doing { message: String },
     /// How far a disk is filled from its backup.
-    Filled { disk: Name, progress: dunlin_model::fill::FillProgress },
+    Filled { disk: Name, progress: dunlin_model::vm::fill::FillProgress },
     /// The configuration of its process. None: as in the spec.
     Built(Option<Built>),
     /// The guest agent reports changed facts. None: no guest agent answers any more.

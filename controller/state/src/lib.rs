@@ -27,6 +27,7 @@ mod devices;
 mod disk_move;
 mod disks;
 mod draft;
+mod fill_limit;
 mod ha;
 pub mod holders;
 mod host;

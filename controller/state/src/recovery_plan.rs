@@ -12,7 +12,7 @@ use dunlin_model::{Invalid, Kind, Name, RecoveryPlanId, Shared, TaskId, Timestam
 
 use crate::draft::Draft;
 use crate::plain::Plain;
-use crate::site_records::{Bar, Sites};
+use crate::site_records::Sites;
 use crate::{Rejected, State};
 
 /// Most VMs that an event names.
@@ -24,6 +24,7 @@ impl Plain for RecoveryPlan {
 
     fn check(&self, state: &State) -> Result<(), Rejected> {
         self.spec.validate()?;
+        LabelSelector::parse(&self.spec.vms).map_err(|e| Invalid::new("spec.vms", e.problem, e.allowed))?;
         let pool = state.find::<Pool>(&self.spec.pool)?;
         if !pool.spec.follow || pool.spec.s3.as_ref().is_some_and(|bucket| bucket.as_of.is_some()) {
             let problem =
@@ -66,7 +67,8 @@ impl State {
     }
 
     /// The backup from which this site would start a VM, with its time by this site's clock: the last one up to `at`. The site that has
-    /// the VM comes first, since one that was cut off may have made later backups of an outdated copy.
+    /// the VM comes first, since one that was cut off may have made later backups of an outdated copy. That does not go for backups from
+    /// before this site last took the VM: those are of an earlier stay.
     #[must_use]
     pub fn recovery_point(
         &self,
@@ -75,10 +77,7 @@ impl State {
         at: Option<Timestamp>,
     ) -> Option<(&Backup, Timestamp)> {
         let sites = self.sites_in(pool.metadata.uid)?;
-        let holder = match sites.bar(pool, vm) {
-            Some(Bar::Held(site) | Bar::Requested(site, _)) if site.inventory.is_none() => Some(site.cluster),
-            _ => None,
-        };
+        let (holder, since) = (sites.holder(pool, vm), sites.taken.get(&vm).copied().unwrap_or_default());
         let ready = self.backups_of(vm).filter(|backup| {
             backup.spec.pool == pool.metadata.name && backup.status.phase == BackupPhase::Ready
         });
@@ -86,7 +85,7 @@ impl State {
             Some((backup, sites.own_time(pool, backup.status.site, backup.status.taken?)))
         });
         let points = points.filter(|(_, taken)| at.is_none_or(|at| *taken <= at));
-        points.max_by_key(|(backup, taken)| (holder.is_some() && backup.status.site == holder, *taken))
+        points.max_by_key(|(backup, taken)| (backup.status.site == holder && *taken >= since, *taken))
     }
 }
 

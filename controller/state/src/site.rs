@@ -81,10 +81,15 @@ pub(crate) fn follow_pools(draft: &mut Draft) {
             claims,
             inventory,
         };
-        draft
-            .state
-            .sites
-            .insert(pool, Arc::new(Sites { own: own.into(), stored: 0, others: Default::default() }));
+        draft.state.sites.insert(
+            pool,
+            Arc::new(Sites {
+                own: own.into(),
+                stored: 0,
+                others: Default::default(),
+                taken: Default::default(),
+            }),
+        );
     }
     for pool in gone {
         draft.state.sites.remove(&pool);
@@ -164,7 +169,7 @@ fn request(
 }
 
 fn take(draft: &mut Draft, uid: PoolId, vm: VmId) -> Result<(), Rejected> {
-    let (mut pool, sites) = find(draft, uid)?;
+    let (mut pool, mut sites) = find(draft, uid)?;
     if !sites.may_take(vm, draft.now()).map_err(refusal)? {
         return Err(refusal("the other site has not responded yet"));
     }
@@ -181,6 +186,8 @@ fn take(draft: &mut Draft, uid: PoolId, vm: VmId) -> Result<(), Rejected> {
     if let Some(vm) = draft.state.vm(vm).cloned() {
         draft.event(EventLevel::Normal, "VmTakenOver", &vm, "it belongs to this site now");
     }
+    sites.taken.insert(vm, draft.now());
+    draft.state.sites.insert(uid, Arc::new(sites));
     edit(draft, uid, |own| {
         let claim = own.claims.entry(vm).or_default();
         (claim.held, claim.taken_by, claim.response) =

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_model::backup::{Backup, BackupPhase};
 use dunlin_model::pool::Pool;
 use dunlin_model::site_record::{Claim, Handover, Inventory, SiteRecord};
 use dunlin_model::vm::Vm;
@@ -22,6 +23,9 @@ pub struct Sites {
     pub stored: u64,
     /// The newest one of each other cluster.
     pub others: BTreeMap<ClusterId, Shared<SiteRecord>>,
+    /// When this site has last taken each VM.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub taken: BTreeMap<VmId, Timestamp>,
 }
 
 /// Why a VM must not run at this site.
@@ -70,6 +74,14 @@ impl Sites {
     #[must_use]
     pub fn has(&self, pool: &Pool, vm: VmId) -> bool {
         self.bar(pool, vm).is_none() && (!pool.spec.follow || self.held(vm) > 0)
+    }
+
+    /// The site that has the VM, as its backups name it. None: the owner of the pool.
+    pub(crate) fn holder(&self, pool: &Pool, vm: VmId) -> Option<ClusterId> {
+        match self.bar(pool, vm) {
+            Some(Bar::Held(site)) => site.inventory.is_none().then_some(site.cluster),
+            _ => (pool.spec.follow && self.held(vm) > 0).then_some(self.own.cluster),
+        }
     }
 
     /// An epoch that no site is known to have requested.
@@ -145,6 +157,22 @@ impl State {
     #[must_use]
     pub fn site_bar(&self, vm: VmId) -> Option<(&Name, Bar<'_>)> {
         self.site_pools().find_map(|(pool, sites)| Some((&pool.metadata.name, sites.bar(pool, vm)?)))
+    }
+
+    /// The cluster that has requested or taken the VM of a backup, and may have no other data of it yet. It holds a backup only from the
+    /// VM's first start there.
+    #[must_use]
+    pub fn site_relying_on(&self, backup: &Backup) -> Option<&Name> {
+        let (pool, vm) = (self.pool_named(&backup.spec.pool)?, backup.status.vm?);
+        let (Bar::Held(site) | Bar::Requested(site, _)) = self.sites_in(pool.metadata.uid)?.bar(pool, vm)?;
+        let maker = site.inventory.is_none().then_some(site.cluster);
+        let is_ready =
+            |one: &Backup| one.status.phase == BackupPhase::Ready && one.spec.pool == backup.spec.pool;
+        let is_later = |other: &Backup| {
+            is_ready(other) && other.status.site == maker && other.status.taken > backup.status.taken
+        };
+        (is_ready(backup) && backup.status.site != maker && !self.backups_of(vm).any(is_later))
+            .then_some(&site.name)
     }
 
     /// Refuses to start a VM that another site has taken or requested.

@@ -132,8 +132,8 @@ impl Waiting {
                     }
                     moved |= old.and_then(|old| old.status.host) != vm.status.host;
                 }
-                // If the maintenance ended before a host was told of it, the host has nothing new to report.
-                Object::Pool(pool) if has_other_maintenance(before, pool) => return self.clear(),
+                // If the setting changed back before a host was told of it, the host has nothing new to report.
+                Object::Pool(pool) if has_other_obstacles(before, pool) => return self.clear(),
                 // A restored VM waits until the files of the deleted one are gone.
                 Object::Pool(pool) => {
                     let had = before.pool(pool.metadata.uid).into_iter().flat_map(|old| &old.status.discard);
@@ -159,10 +159,12 @@ impl Waiting {
     }
 }
 
-/// Has the maintenance of a storage pool begun or ended since?
-fn has_other_maintenance(before: &State, pool: &Pool) -> bool {
+/// Has a setting of a storage pool changed that keeps VMs from starting?
+fn has_other_obstacles(before: &State, pool: &Pool) -> bool {
     let old = before.pool(pool.metadata.uid);
-    old.is_some_and(|old| old.spec.maintenance != pool.spec.maintenance)
+    old.is_some_and(|old| {
+        (old.spec.maintenance, old.spec.failover) != (pool.spec.maintenance, pool.spec.failover)
+    })
 }
 
 /// May a host take more than before? Any other change of its spec or reports counts too, because messages about it may be out of date.

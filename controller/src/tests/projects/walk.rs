@@ -121,7 +121,13 @@ impl Probe {
 fn secret_object(site: &Site, kind: Kind) -> Option<Object> {
     if matches!(
         kind,
-        Kind::Cluster | Kind::Host | Kind::Pool | Kind::Role | Kind::Notifier | Kind::DeviceClass
+        Kind::Cluster
+            | Kind::Host
+            | Kind::Pool
+            | Kind::Role
+            | Kind::Notifier
+            | Kind::DeviceClass
+            | Kind::RecoveryPlan
     ) {
         return None;
     }

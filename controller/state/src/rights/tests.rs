@@ -107,7 +107,7 @@ fn says(rules: &[RoleRule], verb: Verb, kind: Kind) -> bool {
             Kind::Snapshot | Kind::Volume | Kind::Backup | Kind::SecurityGroup | Kind::FloatingAddress => {
                 vec![kind, Kind::Vm]
             }
-            Kind::Pool | Kind::Network | Kind::DeviceClass => vec![kind, Kind::Host],
+            Kind::Pool | Kind::Network | Kind::DeviceClass | Kind::RecoveryPlan => vec![kind, Kind::Host],
             Kind::Template => vec![kind, Kind::Image],
             _ => vec![kind],
         };

@@ -36,6 +36,16 @@ fn a_power_cut_drops_saved_memory() {
     assert_eq!((vm(&fleet).status.phase, vm(&fleet).status.reason), (VmPhase::Pending, String::new()));
 }
 
+#[test]
+fn a_power_cut_during_a_resume_leaves_the_vm_stopped() {
+    let mut fleet = saved(Level::NEWEST);
+    fleet.write_ok(Write::SetPower { uid: vm_id(1), power: Power::Running });
+    fleet.bind(1, 0).unwrap();
+    fleet.write_ok(CUT);
+    fleet.observe(1, Seen::Stopped).unwrap();
+    assert_eq!((vm(&fleet).status.phase, vm(&fleet).status.saved), (VmPhase::Stopped, None));
+}
+
 /// A spec that is written again also says Stopped, but does not discard the memory, even if it cancels a start.
 #[test]
 fn nothing_else_drops_it() {

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use dunlin_model::backup::Backup;
 use dunlin_model::event::EventLevel;
-use dunlin_model::fill::{Fill, FillProgress};
-use dunlin_model::task::{TaskPhase, TaskSpec};
 use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, Kind, Name, TaskId, VmId, bandwidth};
+use dunlin_model::vm::fill::{Fill, FillProgress};
+use dunlin_model::{Name, VmId, bandwidth};
 
 use crate::command::{Command, Seen};
 use crate::draft::Draft;
-use crate::{Rejected, act, pool, task};
+use crate::{Rejected, pool};
 
 pub(super) fn begin(
     draft: &mut Draft,
@@ -55,30 +54,6 @@ pub(super) fn note(draft: &mut Draft, vm: &mut Vm, name: &Name, progress: &FillP
         );
     }
     vm.status.fills.insert(name.clone(), Fill { progress: progress.clone(), ..fill });
-}
-
-/// Changes the speed. The task has ended at once.
-pub(crate) fn limit(
-    draft: &mut Draft,
-    (uid, name): (TaskId, &Name),
-    spec: &TaskSpec,
-    bandwidth_mib_s: u64,
-) -> Result<(), Rejected> {
-    act::refuse_kind(spec, Kind::Vm)?;
-    bandwidth::validate("bandwidth_mib_s", bandwidth_mib_s)?;
-    let mut vm = draft.take::<Vm>(VmId(spec.uid))?;
-    if vm.status.fills.is_empty() {
-        return Err(Rejected::new(
-            ErrorCode::WrongState,
-            format!("no disk of VM {} is being copied from a backup", vm.metadata.name),
-        ));
-    }
-    vm.status.fills.values_mut().for_each(|fill| fill.bandwidth_mib_s = bandwidth_mib_s);
-    task::begin(draft, uid, name, TaskSpec { name: vm.metadata.name.clone(), ..spec.clone() }, None)?;
-    draft.put(vm);
-    act::progress(draft, uid, TaskPhase::Succeeded, 100, "the limit is set", None)?;
-    draft.answer(Kind::Task, uid.0);
-    Ok(())
 }
 
 /// Has the holds removed from their pools that no disk needs any more.

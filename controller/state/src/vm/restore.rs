@@ -15,7 +15,7 @@ pub(crate) fn restore(
     draft: &mut Draft,
     backup: BackupId,
     notes: &[String],
-    fills: &std::collections::BTreeMap<dunlin_model::Name, dunlin_model::fill::Fill>,
+    fills: &std::collections::BTreeMap<dunlin_model::Name, dunlin_model::vm::fill::Fill>,
     write: &Write,
 ) -> Result<(), Rejected> {
     let backup = draft.take::<Backup>(backup)?;

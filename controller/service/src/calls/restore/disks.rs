@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::capabilities::HostPool;
-use dunlin_model::fill::Fill;
 use dunlin_model::local_pool::is_local;
 use dunlin_model::pool_kind::PoolVerb;
+use dunlin_model::vm::fill::Fill;
 use dunlin_model::vm::{BackupDisk, Disk, DiskFormat, DiskSource, Vm, VmSpec};
 use dunlin_model::{ErrorCode, Level, Name, VmId};
 use dunlin_state::{Command, Stamp, Write, apply};

@@ -19,7 +19,7 @@ use dunlin_state::command::SiteChange;
 use dunlin_state::{Command, State};
 
 pub(super) use self::drill::{clean_up, is_left};
-use self::scope::Scope;
+use self::scope::{Scope, unread_plan};
 use super::steps::{Steps, Stop};
 use crate::calls::names::find;
 use crate::calls::node::Node;
@@ -35,11 +35,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) fn rehearse(node: &Node, (kind, name): (Kind, &str), request: &SiteTask) -> Result<(), Fault> {
     let view = node.replica.read();
-    Scope::of(&view, (kind, find(&view, kind, name)?.uid()), request).map(drop)
+    let uid = find(&view, kind, name)?.uid();
+    match unread_plan(&view, uid, node.time.now()) {
+        Some(_) => Ok(()),
+        None => Scope::of(&view, (kind, uid), request).map(drop),
+    }
 }
 
 pub(super) async fn run(steps: &Steps, request: &SiteTask) -> Result<String, Stop> {
     steps.check_cancelled()?;
+    while unread_plan(&steps.node.replica.read(), steps.task.spec.uid, steps.node.time.now()).is_some() {
+        steps.report(0, "reading the pool").await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
     let scope = Scope::of(&steps.node.replica.read(), (steps.task.spec.kind, steps.task.spec.uid), request)?;
     let (vms, done) = match request.action {
         SiteAction::Forecast => {

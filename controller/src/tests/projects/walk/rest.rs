@@ -100,6 +100,7 @@ pub(super) fn plain_spec(kind: Kind) -> Value {
         Kind::Binding => json!({"project": "shop", "role": "viewer"}),
         Kind::Network => json!({"project": "shop", "subnet": "10.3.0.0/24"}),
         Kind::SecurityGroup | Kind::FloatingAddress => json!({"project": "shop"}),
+        Kind::RecoveryPlan => json!({"pool": "share", "rpo_min": 5}),
         Kind::Pool => json!({"path": "/srv/other"}),
         Kind::Notifier => {
             json!({"project": "shop", "webhook": {"url": "http://127.0.0.1:1", "secret": "a secret of some length"}})
@@ -158,7 +159,8 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
         | Kind::Pool
         | Kind::Notifier
         | Kind::Network
-        | Kind::DeviceClass => {
+        | Kind::DeviceClass
+        | Kind::RecoveryPlan => {
             vec![(Refused, plain_spec(kind))]
         }
         other => panic!("no probe creates a {other}"),

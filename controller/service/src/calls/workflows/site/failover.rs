@@ -133,10 +133,8 @@ async fn take(
     (vm, row): (VmId, &mut SiteVm),
     backup: &Backup,
 ) -> Result<Result<(), String>, Stop> {
-    let (pool, key) = (
-        scope.pool.metadata.uid,
-        format!("failover-{}-{vm}-{}", steps.task.metadata.uid, backup.metadata.uid),
-    );
+    let pool = scope.pool.metadata.uid;
+    let key = format!("{}{}", steps.task.metadata.uid.0.simple(), backup.metadata.uid.0.simple());
     if let Err(why) = write(steps, key, Ask::Restore(scope.restore(vm, backup, Purpose::Failover))).await? {
         return Ok(Err(why));
     }

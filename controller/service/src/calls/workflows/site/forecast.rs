@@ -1,9 +1,11 @@
 //! Carries a failover out on a copy of the state, with the admission and the placement of the real one.
 
+use std::collections::BTreeSet;
+
 use dunlin_model::backup::Backup;
 use dunlin_model::recovery_plan::{SiteAction, SiteVm};
 use dunlin_model::vm::{DiskFormat, VmPhase};
-use dunlin_model::{Fault, VmId};
+use dunlin_model::{Fault, Kind, Name, VmId};
 use dunlin_reconcile::advise::FleetView;
 use dunlin_state::rights::Subject;
 use dunlin_state::{Command, Stamp, State, apply};
@@ -90,13 +92,14 @@ impl Trial<'_> {
             row.notes.extend(vm.status.restore_notes.iter().cloned());
         }
         row.notes.extend(risks(real, scope, backup, loss_s));
+        row.notes.extend(differences(&self.state, real, scope, backup));
         row
     }
 
+    /// Repeats, since a VM that must be together with another may have a place once that one is bound.
     fn place(&mut self) {
         loop {
-            let commands =
-                dunlin_reconcile::Memory::default().place(&self.state, self.fleet.observed, self.fleet.now);
+            let commands = dunlin_reconcile::place_at_once(&self.state, self.fleet.observed, self.fleet.now);
             let is_bound =
                 |command: &&Command| self.apply(command).is_ok() && matches!(command, Command::BindVm { .. });
             if commands.iter().filter(is_bound).count() == 0 {
@@ -104,6 +107,34 @@ impl Trial<'_> {
             }
         }
     }
+}
+
+/// The security groups and networks of the VM that are not the same here as at the first site.
+fn differences(trial: &State, real: &State, scope: &Scope, backup: &Backup) -> Vec<String> {
+    let Some((_, known)) = real.sites_in(scope.pool.metadata.uid).and_then(|sites| sites.owner()) else {
+        return Vec::new();
+    };
+    let is_mapped = |name: &Name| scope.plan.as_ref().is_some_and(|plan| plan.networks.contains_key(name));
+    let differs = |(kind, name): &(Kind, &Name)| match kind {
+        Kind::SecurityGroup => known
+            .groups
+            .get(*name)
+            .zip(trial.security_group_named(name))
+            .is_some_and(|(there, here)| *there != here.spec),
+        Kind::Network if !is_mapped(name) => known
+            .networks
+            .get(*name)
+            .zip(trial.network_named(name))
+            .is_some_and(|(there, here)| there.subnet != here.spec.subnet),
+        _ => false,
+    };
+    let references = backup.status.vm_spec.iter().flat_map(|spec| spec.references());
+    let named: BTreeSet<_> = references.map(|reference| (reference.kind, reference.name)).collect();
+    named
+        .into_iter()
+        .filter(differs)
+        .map(|(kind, name)| format!("{kind} {name} differs from that of the first site"))
+        .collect()
 }
 
 /// Why the VM may lose more than expected.

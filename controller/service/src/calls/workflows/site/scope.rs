@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use dunlin_model::backup::Backup;
 use dunlin_model::pool::Pool;
 use dunlin_model::project::ProjectSpec;
-use dunlin_model::recovery_plan::{PLAN_VMS_MAX, RecoveryPlanSpec, SiteAction, SiteTask};
+use dunlin_model::recovery_plan::{PLAN_VMS_MAX, RecoveryPlan, RecoveryPlanSpec, SiteAction, SiteTask};
+use dunlin_model::site_record::Inventory;
 use dunlin_model::{
     ErrorCode, Fault, Invalid, Kind, Labels, Metadata, Name, NetworkId, Object, PoolId, ProjectId,
     RecoveryPlanId, SecurityGroupId, Timestamp, VmId,
@@ -15,6 +16,9 @@ use uuid::Uuid;
 
 use super::super::steps::new_object;
 use crate::calls::restore::{Purpose, Relocation, Restore};
+
+/// How long after the creation of a plan its tasks wait for the pool to be read, ms. Hosts read it every few seconds.
+const FIRST_READ_MS: u64 = 30_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Scope {
@@ -28,6 +32,15 @@ pub(super) struct Scope {
 
 fn refusal(message: String) -> Fault {
     Fault::new(ErrorCode::WrongState, message)
+}
+
+/// The plan of a task, if it is a new one whose site has yet to read the list of VMs or their backups.
+pub(super) fn unread_plan(state: &State, uid: Uuid, now: Timestamp) -> Option<&RecoveryPlan> {
+    let plan = state.recovery_plan(RecoveryPlanId(uid))?;
+    let (pool, vms) = (state.pool_named(&plan.spec.pool)?, state.vms_of_plan(plan));
+    let is_unread =
+        vms.is_empty() || vms.iter().any(|(vm, _)| state.recovery_point(pool, *vm, None).is_none());
+    (is_unread && now.millis_since(plan.metadata.created) < FIRST_READ_MS).then_some(plan)
 }
 
 impl Scope {
@@ -132,12 +145,33 @@ impl Scope {
             .filter(|(name, _)| is_missing(Kind::Network, name) && !plan.networks.contains_key(*name));
         let networks =
             networks.map(|(name, spec)| Object::Network(new_object(metadata(name, NetworkId), spec.clone())));
-        let groups = known.groups.iter().filter(|(name, _)| is_missing(Kind::SecurityGroup, name));
-        let groups = groups.map(|(name, spec)| {
-            Object::SecurityGroup(new_object(metadata(name, SecurityGroupId), spec.clone()))
-        });
+        let mut groups = Vec::new();
+        let mut seen = BTreeSet::new();
+        for name in known.groups.keys().filter(|name| is_missing(Kind::SecurityGroup, name)) {
+            add_group(state, known, name, &mut seen, &mut groups);
+        }
         projects.chain(networks).chain(groups).collect()
     }
+}
+
+/// Adds a missing group after those that its rules name. Of groups that name each other, the first has to do without that rule.
+fn add_group<'a>(
+    state: &State,
+    known: &'a Inventory,
+    name: &'a Name,
+    seen: &mut BTreeSet<&'a Name>,
+    groups: &mut Vec<Object>,
+) {
+    let exists = |name: &Name| state.security_group_named(name).is_some();
+    let Some(spec) = known.groups.get(name).filter(|_| !exists(name) && seen.insert(name)) else { return };
+    for peer in spec.rules.iter().filter_map(|rule| rule.group.as_ref()) {
+        add_group(state, known, peer, seen, groups);
+    }
+    let is_there =
+        |peer: &Name| peer == name || exists(peer) || groups.iter().any(|group| group.name() == peer);
+    let mut spec = spec.clone();
+    spec.rules.retain(|rule| rule.group.as_ref().is_none_or(is_there));
+    groups.push(Object::SecurityGroup(new_object(metadata(name, SecurityGroupId), spec)));
 }
 
 fn metadata<Id>(name: &Name, id: fn(Uuid) -> Id) -> Metadata<Id> {
