@@ -12,6 +12,7 @@ mod chaos;
 mod kept;
 mod leave;
 mod reports;
+mod sites;
 mod succession;
 mod wire;
 

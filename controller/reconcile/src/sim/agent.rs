@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::desired::{Assignment, DesiredSet, Role, SendStep};
 use dunlin_model::observed::{ActReport, EndCause, ObservedVm, SavedFile};
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::Power;
+use dunlin_model::vm::fill::FillProgress;
 use dunlin_model::{HostId, Incarnation, MigrationId, Name, Revision, SnapshotId, TaskId, VmId};
 
 use super::Rng;
@@ -33,6 +35,7 @@ pub(super) struct Host {
     pub(super) kept: BTreeSet<(VmId, SnapshotId)>,
     /// Whether it has ever lost its disk and got a new one.
     pub(super) lost_disk: bool,
+    pub(super) capabilities: HostCapabilities,
 }
 
 /// What the agent keeps on disk about one VM.
@@ -48,6 +51,7 @@ pub(super) struct Record {
     pub(super) volumes: bool,
     pub(super) saved: Option<SavedFile>,
     pub(super) receive: Option<MigrationId>,
+    pub(super) fills: BTreeMap<Name, FillProgress>,
 }
 
 /// A guest process.
@@ -113,7 +117,14 @@ impl Host {
             said: None,
             kept: BTreeSet::new(),
             lost_disk: false,
+            capabilities: super::capabilities(),
         }
+    }
+
+    /// Is the act a part of a backup? The simulation of sites carries those out, since it has the pool and the data of the disks.
+    pub(super) fn leaves_to_pool(&self, act: &Act) -> bool {
+        let has_pool = self.set.iter().flat_map(|set| set.pools.values()).any(|pool| pool.site.is_some());
+        act.is_of_backups() || has_pool && matches!(act, Act::Snapshot { .. })
     }
 
     /// Ends the guest process, and records the cause for good.
@@ -178,7 +189,7 @@ impl Host {
             }
         }
         for order in &set.acts {
-            if !rng.chance(50) || self.journal.contains_key(&order.task) {
+            if !rng.chance(50) || self.journal.contains_key(&order.task) || self.leaves_to_pool(&order.act) {
                 continue;
             }
             if order.act.snapshot().is_some() {
@@ -241,6 +252,7 @@ impl Host {
             volumes: false,
             saved: None,
             receive: None,
+            fills: BTreeMap::new(),
         });
         if one.incarnation < record.highest {
             return;

@@ -53,7 +53,7 @@ impl Host {
             firmware: None,
             receive,
             send,
-            fills: Default::default(),
+            fills: record.fills.clone(),
             unmade_disks: Default::default(),
             settings: None,
         }

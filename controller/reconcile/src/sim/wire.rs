@@ -5,7 +5,7 @@ use dunlin_model::{MigrationId, Timestamp, VmId};
 use dunlin_state::Command;
 
 use super::agent::{Send, Stage};
-use super::{Line, World, capabilities};
+use super::{Line, World};
 
 impl World {
     /// Agents without a session get one, after a random time.
@@ -21,7 +21,7 @@ impl World {
                 host: id,
                 session,
                 agent_version: "sim".to_owned(),
-                capabilities: capabilities(),
+                capabilities: self.hosts[index].capabilities.clone(),
             });
             self.observed.open(id, session, Timestamp(self.now));
             self.links.insert(id, super::Link::default());
