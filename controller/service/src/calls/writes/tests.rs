@@ -10,12 +10,14 @@ mod actions;
 mod cases;
 mod dice;
 mod edits;
+mod fills;
 mod gaps;
 mod hosts;
 mod names;
 mod oracles;
 mod probe;
 mod projects;
+mod recovery_plans;
 mod site;
 mod spellings;
 mod turn;
@@ -38,7 +40,7 @@ const STEPS_PER_RUN: u64 = 200;
 /// Every VM and snapshot is started after this many steps, which costs more than the steps themselves.
 const PROBE_INTERVAL: usize = 20;
 
-/// A fault of release 0.5 that is put back.
+/// A fault that is put in. All but the last were in release 0.5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Regression {
     /// The cluster stays at feature level 5, and so keeps the rules of then.
@@ -47,6 +49,8 @@ enum Regression {
     UncheckedMoves,
     /// A name is looked up without the caller's project.
     UnresolvedNames,
+    /// Disks count as complete as soon as a write is about their VM.
+    ForgottenFills,
 }
 
 /// How runs are made.
@@ -56,11 +60,21 @@ struct Setup<'a> {
     regression: Option<Regression>,
 }
 
+/// How often each kind of write was accepted, and each verb was tried on a VM with an incomplete disk.
+#[derive(Debug, Default)]
+struct Reached {
+    accepted: BTreeMap<&'static str, u64>,
+    met_fills: BTreeMap<&'static str, u64>,
+}
+
+fn count(counts: &mut BTreeMap<&'static str, u64>, more: impl IntoIterator<Item = (&'static str, u64)>) {
+    more.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+}
+
 /// What has come of some steps.
 #[derive(Default)]
 struct Run {
-    /// How often each kind of write was accepted.
-    accepted: BTreeMap<&'static str, u64>,
+    reached: Reached,
     /// The position of the step that is to blame.
     violation: Option<(usize, Violation)>,
     transcript: Vec<String>,
@@ -79,7 +93,8 @@ impl Setup<'_> {
             let mut turn = Turn::new(&mut site, Dice::new(*seed), self.regression, is_written_down);
             let is_refused = turn.act(ACTIONS).is_err();
             let mut step = turn.end(is_refused);
-            step.accepted.iter().for_each(|kind| *run.accepted.entry(kind).or_default() += 1);
+            count(&mut run.reached.accepted, step.accepted.iter().map(|kind| (*kind, 1)));
+            count(&mut run.reached.met_fills, step.met_fills.iter().map(|verb| (*verb, 1)));
             run.transcript.append(&mut step.transcript);
             history.note(&site, &step);
             let is_probed = (at + 1) % PROBE_INTERVAL == 0 || at + 1 == steps.len();
@@ -113,9 +128,9 @@ impl Setup<'_> {
         steps
     }
 
-    /// Makes a run for each seed. Returns how often each kind of write was accepted, or the first failure, shrunk.
-    fn search(self, seeds: Range<u64>) -> Result<BTreeMap<&'static str, u64>, String> {
-        let mut accepted = BTreeMap::new();
+    /// Makes a run for each seed. Returns what they have reached, or the first failure, shrunk.
+    fn search(self, seeds: Range<u64>) -> Result<Reached, String> {
+        let mut reached = Reached::default();
         for seed in seeds {
             let mut dice = Dice::new(seed);
             let steps: Vec<u64> = (0..STEPS_PER_RUN).map(|_| dice.number()).collect();
@@ -125,20 +140,32 @@ impl Setup<'_> {
                 let Violation { oracle, text } = shrunk.violation.map_or(first, |(_, violation)| violation);
                 return Err(format!("seed {seed}: {oracle:?}: {text}\n{}", shrunk.transcript.join("\n")));
             }
-            run.accepted.into_iter().for_each(|(kind, count)| *accepted.entry(kind).or_default() += count);
+            count(&mut reached.accepted, run.reached.accepted);
+            count(&mut reached.met_fills, run.reached.met_fills);
         }
-        Ok(accepted)
+        Ok(reached)
     }
 }
 
-/// Also fails if some kind of write was never accepted: then the test does not reach it.
+/// Also fails if some kind of write was never accepted, or a verb never met an incomplete disk: then the test does not reach it.
 fn assert_holds(first_seed: u64, runs: u64) {
     let chosen = |variable, default| std::env::var(variable).map_or(default, |text| text.parse().unwrap());
     let (first, runs) = (chosen("DUNLIN_RANDOM_SEED", first_seed), chosen("DUNLIN_RANDOM_RUNS", runs));
-    let accepted = Setup::ALL.search(first..first + runs).unwrap_or_else(|failure| panic!("{failure}"));
-    println!("{} steps; accepted writes: {accepted:?}", runs * STEPS_PER_RUN);
-    let missed: BTreeSet<_> = KINDS.iter().filter(|kind| !accepted.contains_key(*kind)).collect();
+    let Reached { accepted, met_fills } =
+        Setup::ALL.search(first..first + runs).unwrap_or_else(|failure| panic!("{failure}"));
+    println!(
+        "{} steps; accepted writes: {accepted:?}; tried while copying behind: {met_fills:?}",
+        runs * STEPS_PER_RUN
+    );
+    let missed: BTreeSet<_> =
+        KINDS.iter().chain(&recovery_plans::KINDS).filter(|kind| !accepted.contains_key(*kind)).collect();
     assert!(missed.is_empty(), "never accepted: {missed:?}");
+    let unmet: Vec<_> = fills::VERBS
+        .iter()
+        .chain([&fills::COMPLETED])
+        .filter(|verb| !met_fills.contains_key(*verb))
+        .collect();
+    assert!(unmet.is_empty(), "never tried while copying behind: {unmet:?}");
 }
 
 #[test]
@@ -168,6 +195,7 @@ mod long {
             let regression = match oracle {
                 Oracle::Refusals => Regression::UncheckedMoves,
                 Oracle::Names => Regression::UnresolvedNames,
+                Oracle::Fills => Regression::ForgottenFills,
                 _ => Regression::OldRules,
             };
             let found = Setup { oracles: &[oracle], regression: Some(regression) }.search(1..2_000);

@@ -14,7 +14,7 @@ use super::edits::{GROUPS, IMAGES, NETWORKS, POOLS, VMS, VOLUMES, any, edit, new
 use super::oracles::{edited_settings, project_of};
 use super::site::{PROJECTS, Site, image, name, object, parse, patch};
 use super::turn::{Done, Meant, Turn, nothing_to_do};
-use super::{Regression, workflows};
+use super::{Regression, fills, recovery_plans, workflows};
 use crate::calls::adoption::Adopt;
 use crate::mint;
 
@@ -26,7 +26,7 @@ macro_rules! drawn {
         pub(super) const KINDS: &[&str] = &[$(stringify!($kind)),*];
         pub(super) const ACTIONS: &[(usize, Action)] = &[$($(($weight, $action)),+),*];
 
-        const fn kind_of(write: &Write) -> &'static str {
+        pub(super) const fn kind_of(write: &Write) -> &'static str {
             match write { $(Write::$kind { .. } => stringify!($kind)),* }
         }
     };
@@ -45,14 +45,15 @@ drawn! {
     AdoptVm: 2 adopt;
     ReleaseVm: 4 release;
     CloneVm: 5 workflows::clone_vm;
-    RestoreVm: 6 workflows::restore;
+    RestoreVm: 14 workflows::restore, 60 fills::meet, 8 fills::report;
     StartWorkflow: 3 workflows::create_template, 1 workflows::import_image, 1 workflows::move_image, 1 workflows::adopt_volume,
         1 workflows::selftest;
     WithImages: 2 workflows::delete_template;
     CreateSnapshot: 9 take_snapshot;
     UpdateSnapshot: 1 describe_snapshot;
     DeleteSnapshot: 2 delete_snapshot;
-    CreateTask: 9 revert, 6 act_on_guest, 5 move_disks, 4 move_volume, 1 discard_disk, 2 workflows::recover, 1 change_ownership;
+    CreateTask: 9 revert, 6 act_on_guest, 5 move_disks, 4 move_volume, 1 discard_disk, 2 workflows::recover, 1 change_ownership,
+        2 fills::limit;
     CancelTask: 1 cancel_task;
     PauseTask: 1 pause_maintenance;
     CreateMigration: 3 migrate;
@@ -61,7 +62,8 @@ drawn! {
     CreateImage: 2 create_image;
     UpdateImage: 1 move_image;
     DeleteImage: 2 delete_image;
-    Object: 12 create_object, 5 change_object, 12 delete_object, 5 workflows::back_up;
+    Object: 12 create_object, 5 change_object, 12 delete_object, 9 workflows::back_up, 2 fills::delete_backup,
+        5 fills::prune, 2 recovery_plans::write, 1 recovery_plans::set_failover;
     Rights: 1 set_quota;
     UpdateCluster: 1 change_cluster;
     UpdateHost: 1 label_host;

@@ -2,13 +2,14 @@
 
 use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::host_gap::Gap;
-use dunlin_model::vm::Power;
+use dunlin_model::task::Act;
+use dunlin_model::vm::{Power, VmPhase};
 use dunlin_model::{Kind, Level, Revision, Timestamp};
 use dunlin_state::Command;
 use serde_json::json;
 
 use super::super::Ask;
-use super::site::{Site, name};
+use super::site::{Site, admin, name, patch};
 use crate::doctor;
 
 fn report(site: &mut Site, host: &str, version: &str, gaps: &[Gap]) {
@@ -46,9 +47,25 @@ fn a_request_for_keys_stays_until_a_host_has_them() {
         report(&mut site, "h1", "7.2.0", gaps);
         for power in [Power::Running, Power::Stopped] {
             let request = Ask::SetPower { vm: "web".to_owned(), power, revision: Revision(0) };
-            site.request(&super::site::admin(None), request).unwrap();
+            site.request(&admin(None), request).unwrap();
             site.settle();
         }
         assert_eq!(site.state.vms().next().unwrap().spec.enrol_keys, !gaps.is_empty());
     }
+}
+
+#[test]
+fn a_request_for_keys_stays_through_a_resume() {
+    let (mut site, admin) = (Site::found(Level::NEWEST), admin(None));
+    site.create(Kind::Vm, "web", &json!({"mem_mib": 64, "uefi": {"secure_boot": true}, "power": "running"}));
+    let start = || Ask::SetPower { vm: "web".to_owned(), power: Power::Running, revision: Revision(0) };
+    let enrol = patch(Kind::Vm, "web".to_owned(), json!({"spec": {"enrol_keys": true}}));
+    site.settle();
+    for request in [enrol, Ask::StartTask { kind: Kind::Vm, name: "web".to_owned(), act: Act::Save }, start()]
+    {
+        site.request(&admin, request).unwrap();
+        site.settle();
+    }
+    let vm = site.state.vms().next().unwrap();
+    assert_eq!((vm.status.phase, vm.spec.enrol_keys), (VmPhase::Running, true));
 }

@@ -7,6 +7,7 @@ use dunlin_model::capabilities::HostCapabilities;
 use dunlin_model::migration::{Migration, MigrationOutcome, MigrationPhase};
 use dunlin_model::observed::Report;
 use dunlin_model::recovery::{FoundDisk, FoundVm, PoolFind, PoolFinds, VmRecord, VolumeRecord};
+use dunlin_model::site_record::SitesSeen;
 use dunlin_model::task::{Act, Task, TaskPhase};
 use dunlin_model::vm::{Disk, Power, SavedState, Vm, VmPhase};
 use dunlin_model::volume::Volume;
@@ -73,6 +74,8 @@ fn following(state: &State, mut has: HostCapabilities) -> HostCapabilities {
         seen.discarded = pool.status.discard.iter().copied().collect();
         has.pools.insert(pool.metadata.name.clone(), seen);
     }
+    let read = SitesSeen { sequences: Some(BTreeMap::new()), ..SitesSeen::default() };
+    has.sites = state.site_pools().map(|(pool, _)| (pool.metadata.name.clone(), read.clone())).collect();
     has
 }
 

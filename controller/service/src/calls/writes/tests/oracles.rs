@@ -16,7 +16,7 @@ use super::site::Site;
 use super::turn::{Meant, Step};
 
 /// The kinds that users own. The others record what has happened.
-const OWNED: [Kind; 12] = [
+const OWNED: [Kind; 13] = [
     Kind::Vm,
     Kind::Volume,
     Kind::Snapshot,
@@ -29,6 +29,7 @@ const OWNED: [Kind; 12] = [
     Kind::DeviceClass,
     Kind::FloatingAddress,
     Kind::Project,
+    Kind::RecoveryPlan,
 ];
 /// Some settings that refer to nothing.
 const PLAIN: [&str; 5] = ["mem_mib", "cpus", "rng", "uefi", "title"];
@@ -50,6 +51,8 @@ pub(super) enum Oracle {
     References,
     /// Nothing that the step does not name changes: no object, setting, disk, pending change or protection.
     Unnamed,
+    /// Nothing reads or moves an incomplete disk, and its backup stays. See [`super::fills`].
+    Fills,
     /// Every VM, pending change and snapshot could start, unless an answer warned. See [`super::probe`].
     Startable,
 }
@@ -70,8 +73,15 @@ struct Judged<'a> {
 type Change<'a> = (Option<&'a Arc<Object>>, Option<&'a Arc<Object>>);
 
 impl Oracle {
-    pub(super) const ALL: [Self; 6] =
-        [Self::Names, Self::Refusals, Self::Projects, Self::References, Self::Unnamed, Self::Startable];
+    pub(super) const ALL: [Self; 7] = [
+        Self::Names,
+        Self::Refusals,
+        Self::Projects,
+        Self::References,
+        Self::Unnamed,
+        Self::Fills,
+        Self::Startable,
+    ];
 
     pub(super) fn check(self, before: &State, site: &Site, step: &Step) -> Option<Violation> {
         let before = if step.is_cluster_lost { &site.backup } else { before };
@@ -87,12 +97,16 @@ impl Oracle {
                 .foreign_change()
                 .or_else(|| judged.foreign_address(site))
                 .or_else(|| judged.broken_reservation()),
-            Self::References => judged.lost_reference().or_else(|| judged.lost_backup_pool()),
+            Self::References => judged
+                .lost_reference()
+                .or_else(|| judged.lost_backup_pool())
+                .or_else(|| judged.lost_plan_pool()),
             Self::Unnamed => judged
                 .changes()
                 .find_map(|change| judged.unnamed(change))
                 .or_else(|| judged.lost_protection())
                 .or_else(|| judged.displaced_disk()),
+            Self::Fills => super::fills::violation(before, &site.state, step),
             Self::Startable => None,
         };
         text.map(|text| Violation { oracle: self, text })
@@ -286,6 +300,12 @@ impl<'a> Judged<'a> {
             .pool_named(pool)
             .is_none()
             .then(|| format!("the cluster backs itself up to {pool}, which is gone"))
+    }
+
+    fn lost_plan_pool(&self) -> Option<String> {
+        let is_followed = |pool| self.after.pool_named(pool).is_some_and(|pool| pool.spec.follow);
+        let plan = self.after.recovery_plans().find(|plan| !is_followed(&plan.spec.pool))?;
+        Some(format!("recovery plan {} has no followed pool {}", plan.metadata.name, plan.spec.pool))
     }
 
     fn unnamed(&self, change: Change<'_>) -> Option<String> {

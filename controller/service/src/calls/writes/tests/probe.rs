@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use dunlin_model::snapshot::SnapshotPhase;
 use dunlin_model::task::Act;
+use dunlin_model::vm::fill::FillProgress;
 use dunlin_model::vm::{Power, Vm, VmPhase};
 use dunlin_model::{Kind, Name, SnapshotId, VmId};
 use dunlin_state::{Command, Write};
@@ -96,6 +97,7 @@ fn start(mut site: Site, target: Target) -> Result<(), String> {
                 site.request(&admin(None), Ask::Update(vm.into())).map_err(|fault| fault.message)?;
             }
             let (vm, act) = (snapshot.spec.vm, Act::Revert { snapshot: snapshot.metadata.name });
+            complete_disks(&mut site, vm)?;
             // A VM that has got UEFI or a TPM since it last ran is asked to start once first.
             let has_firmware = site.state.vm(vm).is_some_and(|vm| vm.spec.has_local_firmware());
             revert(&mut site, vm, &act).or_else(|refusal| {
@@ -108,6 +110,21 @@ fn start(mut site: Site, target: Target) -> Result<(), String> {
             power_on(&mut site, snapshot.spec.vm)
         }
     }
+}
+
+/// A revert waits until disks are complete. Those of a VM that cannot start have to be taken out.
+fn complete_disks(site: &mut Site, uid: VmId) -> Result<(), String> {
+    if site.state.vm(uid).is_none_or(|vm| vm.status.fills.is_empty()) {
+        return Ok(());
+    }
+    if power_on(site, uid).is_ok() {
+        site.report_fills(uid, &FillProgress::DONE);
+        return Ok(());
+    }
+    set_power(site, uid, Power::Stopped)?;
+    let mut vm = site.state.vm(uid).cloned().ok_or("its VM is gone")?;
+    vm.spec.disks.retain(|disk| !vm.status.fills.contains_key(&disk.name));
+    site.request(&admin(None), Ask::Update(vm.into())).map(drop).map_err(|fault| fault.message)
 }
 
 fn revert(site: &mut Site, uid: VmId, act: &Act) -> Result<(), String> {

@@ -20,6 +20,8 @@ use crate::calls::access;
 use crate::{fault, mint};
 
 pub(super) const PROJECTS: [&str; 2] = ["red", "blue"];
+/// The pool with the backups of another cluster.
+pub(super) const FOLLOWED: &str = "far";
 
 pub(super) fn name(text: &str) -> Name {
     text.parse().unwrap()
@@ -83,6 +85,11 @@ impl Site {
             let auth = |user| json!({"user": user, "password": format!("AQ{}==", "A".repeat(36))});
             let ceph = json!({"monitors": ["198.51.100.9"], "pool": "vms", "auth": auth("host"), "guest_auth": auth("guest")});
             site.create(Kind::Pool, "ceph", &json!({"ceph": ceph}));
+        }
+        if level >= Level::SITES {
+            site.create(Kind::Pool, FOLLOWED, &json!({"path": "/srv/far", "follow": true}));
+            let schedule = json!({"spec": {"backups": {"every_h": 24, "keep": {"latest": 1}}}});
+            site.request(&admin(None), patch(Kind::Pool, "nas".to_owned(), schedule)).unwrap();
         }
         site.create(Kind::Network, "lan", &json!({"subnet": "10.90.0.0/24"}));
         site.create(Kind::Network, "dmz", &json!({"subnet": "10.91.0.0/24"}));

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use dunlin_model::task::Act;
 use dunlin_model::vm::Vm;
-use dunlin_model::{ErrorCode, Fault, Kind, Name, Object};
+use dunlin_model::vm::fill::FillProgress;
+use dunlin_model::{ErrorCode, Fault, Kind, Name, Object, VmId};
 use dunlin_state::Write;
 use uuid::Uuid;
 
@@ -44,6 +45,10 @@ pub(super) struct Step {
     pub(super) is_refused: bool,
     /// The state is that of the cluster's backup now.
     pub(super) is_cluster_lost: bool,
+    /// A host has reported that disks are complete.
+    pub(super) is_filled: bool,
+    /// What was tried while a disk was incomplete.
+    pub(super) met_fills: Vec<&'static str>,
     pub(super) accepted: Vec<&'static str>,
     pub(super) transcript: Vec<String>,
 }
@@ -56,6 +61,8 @@ pub(super) struct Turn<'a> {
     pub(super) project: &'static str,
     pub(super) step: Step,
     pub(super) regression: Option<Regression>,
+    /// The only VM that the step may pick.
+    focus: Option<VmId>,
     is_written_down: bool,
     has_written: bool,
 }
@@ -76,12 +83,22 @@ impl<'a> Turn<'a> {
         let (project, is_member) = (dice.pick(&PROJECTS), dice.one_in(3));
         let caller = if is_member { site.member(project) } else { admin(Some(project)) };
         let step = Step { member_of: is_member.then(|| name(project)), ..Step::default() };
-        Self { site, dice, caller, project, step, regression, is_written_down, has_written: false }
+        Self {
+            site,
+            dice,
+            caller,
+            project,
+            step,
+            regression,
+            focus: None,
+            is_written_down,
+            has_written: false,
+        }
     }
 
     /// Draws actions until one finds something to do.
     pub(super) fn act(&mut self, actions: &[(usize, Action)]) -> Done {
-        let first = (self.caller.clone(), self.step.member_of.clone());
+        let first = (self.caller.clone(), self.step.member_of.clone(), self.project);
         loop {
             let result = self.dice.weighted(actions)(self);
             if self.has_written || result != Err(nothing_to_do()) {
@@ -89,7 +106,21 @@ impl<'a> Turn<'a> {
             }
             (self.caller, self.step) =
                 (first.0.clone(), Step { member_of: first.1.clone(), ..Step::default() });
+            (self.project, self.focus) = (first.2, None);
         }
+    }
+
+    /// Goes to the project of the VM, and picks no other VM from now on.
+    pub(super) fn work_on(&mut self, vm: &Vm) {
+        self.focus = Some(vm.metadata.uid);
+        self.step.named.insert(vm.metadata.uid.0);
+        let Some(project) = PROJECTS.into_iter().find(|project| vm.spec.project.as_str() == *project) else {
+            return;
+        };
+        self.project = project;
+        self.step.member_of = self.step.member_of.take().map(|_| name(project));
+        self.caller =
+            if self.step.member_of.is_some() { self.site.member(project) } else { admin(Some(project)) };
     }
 
     /// For what belongs to no project. Members rarely try.
@@ -115,6 +146,7 @@ impl<'a> Turn<'a> {
         };
         let mut all: Vec<_> =
             state.objects_of(kind).filter(|object| fits(object) && (is_any || is_own(object))).collect();
+        all.retain(|object| kind != Kind::Vm || self.focus.is_none_or(|vm| vm.0 == object.uid()));
         // Uids and the names that the cluster makes up differ from run to run.
         all.sort_by_key(|object| object.created());
         let found = Arc::clone(self.dice.any_of(&mut all).ok_or_else(nothing_to_do)?);
@@ -144,6 +176,10 @@ impl<'a> Turn<'a> {
         let (kinds, who) = (kinds_of(&write), format!("{} in {}", self.caller.name, self.project));
         self.note(|| format!("{who}: {}", serde_json::to_string(&write).unwrap()));
         self.has_written = true;
+        self.step.met_fills.extend(super::fills::verb(&self.site.state, &write));
+        if let Some(vm) = self.focus.filter(|_| self.regression == Some(Regression::ForgottenFills)) {
+            self.site.report_fills(vm, &FillProgress::DONE);
+        }
         let outcome = self.site.commit(&self.caller, write);
         self.note(|| {
             format!("  => {:?}", outcome.as_ref().map(|done| &done.warnings).map_err(|fault| &fault.message))

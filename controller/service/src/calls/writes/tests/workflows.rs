@@ -193,12 +193,25 @@ pub(super) fn selftest(turn: &mut Turn<'_>) -> Done {
 }
 
 pub(super) fn back_up(turn: &mut Turn<'_>) -> Done {
-    let mut spec = json!({"vm_name": turn.vm()?.metadata.name, "pool": "nas"});
-    if turn.dice.one_in(4) {
-        (spec["copy_of"], spec["pool"]) = (json!(turn.existing(Kind::Backup, |_| true)?.name()), json!("p2"));
+    let (vm, expires) = (turn.vm()?, !turn.dice.one_in(3));
+    if !turn.dice.one_in(4) {
+        return back_up_vm(turn, &vm, expires);
     }
+    let original = turn.existing(Kind::Backup, |_| true)?;
+    create_backup(turn, &json!({"vm_name": vm.metadata.name, "pool": "p2", "copy_of": original.name()}))
+}
+
+/// One that `expires` replaces the earlier ones that do.
+pub(super) fn back_up_vm(turn: &mut Turn<'_>, vm: &Vm, expires: bool) -> Done {
+    let replaced =
+        turn.site.state.backups_of(vm.metadata.uid).filter(|earlier| expires && earlier.spec.expires);
+    turn.step.named.extend(replaced.map(|earlier| earlier.metadata.uid.0));
+    create_backup(turn, &json!({"vm_name": vm.metadata.name, "pool": "nas", "expires": expires}))
+}
+
+fn create_backup(turn: &mut Turn<'_>, spec: &serde_json::Value) -> Done {
     turn.caller.project = None;
-    turn.request(Ask::Create(object(Kind::Backup, &format!("backup-{}", mint::suffix()), &spec)?)).map(drop)
+    turn.request(Ask::Create(object(Kind::Backup, &format!("backup-{}", mint::suffix()), spec)?)).map(drop)
 }
 
 pub(super) fn restore(turn: &mut Turn<'_>) -> Done {
@@ -215,10 +228,10 @@ pub(super) fn restore(turn: &mut Turn<'_>) -> Done {
     let request = Restore {
         vm: now.map(|vm| vm.metadata.uid).or(backup.status.vm).ok_or_else(nothing_to_do)?.to_string(),
         backup: backup.metadata.uid.to_string(),
-        name: dice.one_in(3).then(|| any(dice, &VMS)),
+        name: dice.one_in(2).then(|| any(dice, &[&VMS[..], &["copy", "copy"]].concat())),
         pool: dice.one_in(4).then(|| any(dice, &["p2", "local"])),
         labels: Labels::new(),
-        instant_mib_s: dice.one_in(2).then_some(0),
+        instant_mib_s: (!dice.one_in(3)).then_some(0),
         relocation: None,
     };
     turn.step.named.extend(now.map(|vm| vm.metadata.uid.0));
