@@ -49,7 +49,7 @@ static CORES: LazyLock<CpuSet> =
 
 type Bench = fn() -> anyhow::Result<()>;
 
-const ALL: [(&str, Bench); 44] = [
+const ALL: [(&str, Bench); 45] = [
     ("start", start::run),
     ("migration", migration::run),
     ("drain", drain::run),
@@ -62,6 +62,7 @@ const ALL: [(&str, Bench); 44] = [
     ("incremental-backup", incremental_backup::run),
     ("s3-backup", storage::s3_backup::run),
     ("backup-month", storage::backup_month::run),
+    ("second-site", storage::second_site::run),
     ("linked-clone", linked_clone::run),
     ("ceph-clone", storage::ceph_clone::run),
     ("agent-rss", agent_rss::run),

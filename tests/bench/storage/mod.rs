@@ -9,6 +9,7 @@ pub(crate) mod import;
 pub(crate) mod incremental_backup;
 pub(crate) mod linked_clone;
 pub(crate) mod s3_backup;
+pub(crate) mod second_site;
 pub(crate) mod shared_migration;
 pub(crate) mod volumes;
 mod written;
