@@ -1,6 +1,7 @@
 //! Crosses how a VM was made, where its disk is and what state it is in with every verb on disks, and compares the bytes afterwards.
 //! The guests are real, and run only their firmware.
 
+mod filling;
 mod offline;
 mod subject;
 mod verbs;
@@ -34,6 +35,8 @@ enum State {
     Stopped,
     /// Running, with a snapshot of other data.
     WithSnapshot,
+    /// Started straight from a backup, with a disk that is not filled yet.
+    CopyingBehind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -76,6 +79,9 @@ fn run(cells: impl IntoIterator<Item = Cell>) -> anyhow::Result<()> {
             let mut subject =
                 Subject::create_with(&fleet, ceph.as_ref(), &format!("vm{number}"), origin, storage)?;
             subject.enter(state)?;
+            if state == State::CopyingBehind {
+                return filling::check(subject, storage, verb);
+            }
             verbs::check(subject, state, verb, refusal(storage, state, verb))
         };
         check().with_context(|| format!("{cell:?}"))?;
@@ -90,6 +96,7 @@ fn real_qemu_a_few_cells() -> anyhow::Result<()> {
         Cell(Origin::Import, Storage::Local, State::Running, Verb::Drain),
         Cell(Origin::Flags, Storage::Local, State::WithSnapshot, Verb::Migrate),
         Cell(Origin::Flags, Storage::Shared, State::NeverStarted, Verb::Revert),
+        Cell(Origin::Flags, Storage::Shared, State::CopyingBehind, Verb::Migrate),
     ])
 }
 
@@ -106,7 +113,8 @@ mod long {
         Origin::Import,
         Origin::VirtInstall,
     ];
-    const STATES: [State; 4] = [State::NeverStarted, State::Running, State::Stopped, State::WithSnapshot];
+    const STATES: [State; 5] =
+        [State::NeverStarted, State::Running, State::Stopped, State::WithSnapshot, State::CopyingBehind];
     const VERBS: [Verb; 9] = [
         Verb::Migrate,
         Verb::Drain,
@@ -164,6 +172,16 @@ mod long {
     #[test]
     fn real_qemu_with_a_snapshot() -> anyhow::Result<()> {
         run(cells(State::WithSnapshot).filter(|cell| cell.1 != Storage::Ceph))
+    }
+
+    #[test]
+    fn real_qemu_copying_behind() -> anyhow::Result<()> {
+        run(cells(State::CopyingBehind).filter(|cell| cell.1 != Storage::Ceph))
+    }
+
+    #[test]
+    fn real_qemu_copying_behind_on_ceph() -> anyhow::Result<()> {
+        run(cells(State::CopyingBehind).filter(|cell| cell.1 == Storage::Ceph))
     }
 
     #[test]

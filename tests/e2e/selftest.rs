@@ -154,6 +154,20 @@ mod long {
         has_failed(&selftest(&fleet, &["--pool", "local"])?, &[("host-1 tpm", "AppArmor")])
     }
 
+    /// The wrapper stands for an update of QEMU that is under way when the agent starts.
+    #[test]
+    fn real_qemu_a_probe_that_has_failed_is_repeated() -> anyhow::Result<()> {
+        let fleet = start(1, 1, "qemu")?;
+        let (wrapper, path) = (fleet.scratch().join("qemu-system-x86_64"), std::env::var("PATH")?);
+        std::fs::write(&wrapper, "#!/bin/sh\nexit 1\n")?;
+        crate::share::run("chmod", &["755", &fleet.scratch().to_string_lossy(), &wrapper.to_string_lossy()])?;
+        fleet.agent("host-1")?.kill()?;
+        fleet.up_command()?.env("PATH", format!("{}:{path}", fleet.scratch().display())).status()?;
+        shows(&fleet, "host show host-1 -o json", |host| host.contains("does not answer"))?;
+        std::fs::write(&wrapper, format!("#!/bin/sh\nPATH='{path}' exec qemu-system-x86_64 \"$@\"\n"))?;
+        fleet.line("vm create web --mem-mib 64 --start --wait").map(drop)
+    }
+
     fn spawn(fleet: &Fleet, options: &[&str]) -> anyhow::Result<std::process::Child> {
         let child = fleet.command(&[&["selftest"], options].concat())?.stdout(Stdio::piped()).spawn()?;
         shows(fleet, "vm list", |vms| {

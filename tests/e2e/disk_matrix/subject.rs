@@ -131,13 +131,12 @@ impl<'a> Subject<'a> {
                 .then_some(())
                 .ok_or(listed.to_string())
         })?;
-        Ok(Self {
-            fleet: self.fleet,
-            ceph: self.ceph,
-            name: name.to_owned(),
-            content: self.content.clone(),
-            snapshots: Vec::new(),
-        })
+        Ok(self.twin(name))
+    }
+
+    /// Another VM that has to have the same data.
+    pub(super) fn twin(&self, name: &str) -> Self {
+        Self { name: name.to_owned(), content: self.content.clone(), snapshots: Vec::new(), ..*self }
     }
 
     /// A VM that has run has other data than its source, so that a disk which is made anew is noticed.
@@ -150,7 +149,11 @@ impl<'a> Subject<'a> {
             self.snapshot("")?;
             self.write(3)?;
         }
-        if state == State::Stopped { Ok(()) } else { self.run("vm start @ --wait") }
+        if matches!(state, State::Stopped | State::CopyingBehind) {
+            Ok(())
+        } else {
+            self.run("vm start @ --wait")
+        }
     }
 
     /// Runs commands, separated by semicolons, with the name of the VM for `@`.
