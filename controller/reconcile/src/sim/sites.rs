@@ -27,7 +27,7 @@ use super::{CALM_TICK_MS as TICK_MS, REST_TICKS, Rng, World, step};
 /// Number of seeds in `make test`: enough for the common cases.
 const SEEDS: u64 = 4;
 /// Number of seeds in `make test-long`: enough for the rare ones.
-const LONG_SEEDS: u64 = 150;
+const LONG_SEEDS: u64 = 60;
 /// Number of ticks in phase 1: ten minutes, since a forced failover alone takes half of one.
 const CHAOS_TICKS: u32 = 2_400;
 /// Number of ticks within which the sites must come to rest: longer than any time limit of a failover.

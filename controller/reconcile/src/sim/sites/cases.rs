@@ -85,8 +85,14 @@ impl Pair {
 #[test]
 fn a_vm_that_has_failed_is_handed_over() {
     let mut pair = Pair::protected();
-    pair.sites[0].world.hosts.iter_mut().for_each(|host| host.end(vm(), EndCause::Died, "killed"));
-    pair.until("it has failed", |sites| sites[0].status().phase == VmPhase::Failed);
+    for _ in 0..super::CALM_TICKS {
+        if pair.sites[0].status().phase == VmPhase::Failed {
+            break;
+        }
+        pair.sites[0].world.hosts.iter_mut().for_each(|host| host.end(vm(), EndCause::Died, "killed"));
+        pair.tick();
+    }
+    assert_eq!(pair.sites[0].status().phase, VmPhase::Failed);
     pair.take_over(1, SiteAction::Planned);
 }
 

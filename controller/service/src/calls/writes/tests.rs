@@ -162,7 +162,7 @@ fn assert_holds(first_seed: u64, runs: u64) {
     assert!(missed.is_empty(), "never accepted: {missed:?}");
     let unmet: Vec<_> = fills::VERBS
         .iter()
-        .chain([&fills::COMPLETED])
+        .chain((runs >= long::RUNS_PER_HALF).then_some(&fills::RARE_VERB))
         .filter(|verb| !met_fills.contains_key(*verb))
         .collect();
     assert!(unmet.is_empty(), "never tried while copying behind: {unmet:?}");
@@ -177,7 +177,7 @@ mod long {
     use super::*;
 
     /// Two halves, so that two processors share the work.
-    const RUNS_PER_HALF: u64 = 500_000 / STEPS_PER_RUN;
+    pub(super) const RUNS_PER_HALF: u64 = 500_000 / STEPS_PER_RUN;
 
     #[test]
     fn the_first_half_of_a_million_steps() {

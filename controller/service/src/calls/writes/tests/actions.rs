@@ -278,6 +278,7 @@ fn move_disks(turn: &mut Turn<'_>) -> Done {
         moved.map(|disk| Ask::StartTask { kind: Kind::Vm, name: id(&vm), act: disk_move(&disk.name, pool) });
     name_volumes(turn, &vm);
     turn.step.meant = Meant::Storage;
+    turn.step.met_fills.extend(fills::is_filling(&vm).then_some("move-disk"));
     if turn.regression != Some(Regression::UncheckedMoves) {
         requests.clone().try_for_each(|ask| turn.site.clone().request(&turn.caller, ask).map(drop))?;
     }

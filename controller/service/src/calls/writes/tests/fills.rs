@@ -17,6 +17,7 @@ use super::workflows;
 pub(super) const VERBS: [&str; 15] = [
     "backup",
     "clone",
+    COMPLETED,
     "create-template",
     "CreateMigration",
     "CreateSnapshot",
@@ -24,7 +25,6 @@ pub(super) const VERBS: [&str; 15] = [
     "DeleteVm",
     "limit-fill",
     "move-disk",
-    "prune",
     "RenameVm",
     "RestoreVm",
     "save",
@@ -32,11 +32,14 @@ pub(super) const VERBS: [&str; 15] = [
     "UpdateVm",
 ];
 
+/// The same for long runs only: it needs a copy of a VM that was restored from a scheduled backup.
+pub(super) const RARE_VERB: &str = "prune";
+
 fn incomplete(vm: &Vm) -> impl Iterator<Item = &Disk> {
     vm.spec.disks.iter().filter(|disk| vm.status.fills.contains_key(&disk.name))
 }
 
-fn is_filling(vm: &Vm) -> bool {
+pub(super) fn is_filling(vm: &Vm) -> bool {
     incomplete(vm).next().is_some()
 }
 
@@ -105,7 +108,7 @@ pub(super) fn report(turn: &mut Turn<'_>) -> Done {
 }
 
 /// Counted like a verb.
-pub(super) const COMPLETED: &str = "completed";
+const COMPLETED: &str = "completed";
 
 pub(super) fn delete_backup(turn: &mut Turn<'_>) -> Done {
     let state = turn.site.state.clone();
@@ -123,7 +126,7 @@ pub(super) fn prune(turn: &mut Turn<'_>) -> Done {
             .any(|one| one.spec.expires && is_needed(&state, &one.clone().into()))
     };
     let vm = focus_on(turn, |vm| !is_filling(vm) && has_needed(vm))?;
-    workflows::back_up_vm(turn, &vm, true).map(|()| turn.step.met_fills.push("prune"))
+    workflows::back_up_vm(turn, &vm, true).map(|()| turn.step.met_fills.push(RARE_VERB))
 }
 
 impl Site {

@@ -9,7 +9,7 @@ use dunlin_state::Command;
 use serde_json::json;
 
 use super::super::Ask;
-use super::site::{Site, admin, name, patch};
+use super::site::{Site, admin, name};
 use crate::doctor;
 
 fn report(site: &mut Site, host: &str, version: &str, gaps: &[Gap]) {
@@ -57,12 +57,12 @@ fn a_request_for_keys_stays_until_a_host_has_them() {
 #[test]
 fn a_request_for_keys_stays_through_a_resume() {
     let (mut site, admin) = (Site::found(Level::NEWEST), admin(None));
-    site.create(Kind::Vm, "web", &json!({"mem_mib": 64, "uefi": {"secure_boot": true}, "power": "running"}));
+    let spec = json!({"mem_mib": 64, "uefi": {"secure_boot": true}, "enrol_keys": true, "placement": {"host": "h1"}});
+    site.create(Kind::Vm, "web", &spec);
     let start = || Ask::SetPower { vm: "web".to_owned(), power: Power::Running, revision: Revision(0) };
-    let enrol = patch(Kind::Vm, "web".to_owned(), json!({"spec": {"enrol_keys": true}}));
-    site.settle();
-    for request in [enrol, Ask::StartTask { kind: Kind::Vm, name: "web".to_owned(), act: Act::Save }, start()]
-    {
+    let save = Ask::StartTask { kind: Kind::Vm, name: "web".to_owned(), act: Act::Save };
+    for (request, gaps) in [(start(), &[Gap::SecureBoot2023][..]), (save, &[]), (start(), &[])] {
+        report(&mut site, "h1", "7.2.0", gaps);
         site.request(&admin, request).unwrap();
         site.settle();
     }
