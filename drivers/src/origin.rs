@@ -1,6 +1,7 @@
 //! The origin of a disk: read-only data from which the disk is filled while its guest runs.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The backing file that a qcow2 names until it is filled. No such file exists, so every program but the guest's refuses the disk.
@@ -14,8 +15,8 @@ pub trait Origin: std::fmt::Debug + Send + Sync {
     /// Reads within the disk.
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>>;
 
-    /// Whether there is data at `offset`, and where that changes, or `limit` if it does not before.
-    fn extent(&self, offset: u64, limit: u64) -> io::Result<(bool, u64)>;
+    /// The parts that may have data. The rest has only zeros.
+    fn data(&self) -> io::Result<Vec<Range<u64>>>;
 }
 
 /// An origin that several tasks read.

@@ -1,5 +1,6 @@
 //! A VM starts straight from its backup, and its disk is filled while it runs.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -32,15 +33,22 @@ fn is_refused(fleet: &Fleet, line: &str, why: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[test]
-fn real_qemu_the_copy_outlasts_the_agent_the_guest_and_the_origin() -> anyhow::Result<()> {
+/// A cluster whose VM `web` has a backup. Also returns the folder of the pool, the checksum of the data, and the name of the backup.
+fn backed_up(disk: &str) -> anyhow::Result<(Fleet, PathBuf, String, String)> {
     let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
     fleet.import_guest()?;
     let share = pool::share(&fleet, "nas", 1)?;
-    fleet.create_ticking("web", "empty=128,format=qcow2", &[])?;
+    pool::share(&fleet, "disks", 1)?;
+    fleet.create_ticking("web", disk, &[])?;
     later(&fleet, 3)?;
     fleet.in_guest("web", "dd if=/dev/urandom of=/dev/vda bs=1M seek=34 count=94 && sync")?;
     let (written, backup) = (checksum(&fleet)?, back_up(&fleet)?);
+    Ok((fleet, share, written, backup))
+}
+
+#[test]
+fn real_qemu_the_copy_outlasts_the_agent_the_guest_and_the_origin() -> anyhow::Result<()> {
+    let (fleet, share, written, backup) = backed_up("empty=128,format=qcow2")?;
     fleet.line("vm delete web --wait")?;
 
     fleet.line("vm restore web --backup latest --instant --bandwidth-mib-s 1 --start --wait")?;
@@ -76,4 +84,89 @@ fn real_qemu_the_copy_outlasts_the_agent_the_guest_and_the_origin() -> anyhow::R
     fleet.ticks_in_boot("web", 4)?;
     ensure!(checksum(&fleet)? == written, "the disk has other data");
     Ok(())
+}
+
+mod long {
+    use super::*;
+
+    /// Times that the origin is lost while the guest reads.
+    const OUTAGES: u64 = 4;
+
+    fn read_log(fleet: &Fleet, mark: &str) -> anyhow::Result<String> {
+        eventually(mark, FILL_LIMIT, || {
+            let log = fleet.line("vm logs web").map_err(|e| e.to_string())?;
+            let line = log.lines().find_map(|line| line.split_once(mark)?.1.split_once(" -"));
+            line.map(|(sum, _)| sum.to_owned()).ok_or(log.clone())
+        })
+    }
+
+    #[test]
+    fn real_qemu_a_guest_reads_no_wrong_data_while_its_origin_comes_and_goes() -> anyhow::Result<()> {
+        let (fleet, ..) = backed_up("empty=128,format=qcow2")?;
+        let read = |mark: &str, round: u64| {
+            let dd =
+                format!("dd if=/dev/vda bs=1M skip={} count=2 iflag=direct 2>/dev/null", 126 - 2 * round);
+            console::ask(
+                &fleet,
+                "web",
+                &format!("sh echo {mark}{round}=$({dd} | md5sum)"),
+                "heard ",
+                FILL_LIMIT,
+            )
+        };
+        let before = (0..OUTAGES)
+            .map(|round| read("before", round).and_then(|_| read_log(&fleet, &format!("before{round}="))));
+        let before = before.collect::<anyhow::Result<Vec<_>>>()?;
+        fleet.line("vm delete web --wait")?;
+        fleet.line("vm restore web --backup latest --instant --bandwidth-mib-s 1 --start --wait")?;
+        fleet.ticks_in_boot("web", 2)?;
+        for (round, expected) in (0..).zip(before) {
+            if round == 1 {
+                fleet.agent("host-1")?.kill()?;
+                fleet.up()?;
+            }
+            fleet.line("pool set nas --maintenance on")?;
+            await_vm(&fleet, "the copy stalls", |vm| {
+                vm.status.fills.values().any(|fill| !fill.progress.problem.is_empty())
+            })?;
+            read("after", round)?;
+            fleet.wait_phase("web", VmPhase::Paused, FILL_LIMIT)?;
+            fleet.line("pool set nas --maintenance off")?;
+            ensure!(read_log(&fleet, &format!("after{round}="))? == expected, "wrong data in round {round}");
+            await_vm(&fleet, "the copy goes on", |vm| {
+                vm.status.fills.values().all(|fill| fill.progress.problem.is_empty())
+            })?;
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn real_qemu_the_earlier_disk_is_not_kept_open() -> anyhow::Result<()> {
+        let (fleet, _, written, _) = backed_up("empty=128,format=qcow2,pool=disks")?;
+        fleet.line("vm destroy web --wait")?;
+        fleet.line("vm restore web --backup latest --instant --bandwidth-mib-s 1 --start --wait")?;
+        fleet.ticks_in_boot("web", 2)?;
+        fleet.line("vm discard-disk web vda --wait")?;
+        fleet.line("vm limit-fill web 0")?;
+        await_vm(&fleet, "it is complete, and nothing serves the earlier disk", |vm| {
+            vm.status.fills.is_empty() && fleet.processes(&["--image-opts"]).is_empty()
+        })?;
+        ensure!(checksum(&fleet)? == written, "the disk has other data");
+        Ok(())
+    }
+
+    #[test]
+    fn real_qemu_an_incomplete_kept_disk_is_not_left_behind() -> anyhow::Result<()> {
+        let (fleet, ..) = backed_up("empty=128,format=qcow2")?;
+        fleet.line("vm delete web --wait")?;
+        fleet.line("vm restore web --backup latest --instant --bandwidth-mib-s 1 --start --wait")?;
+        fleet.line("vm destroy web --wait")?;
+        // The disk of this restore is never made, so it is in nobody's way.
+        fleet.line("vm restore web --backup latest --instant")?;
+        fleet.line("vm restore web --backup latest --start --wait")?;
+        ensure!(fleet.vm("web")?.status.fills.len() == 1);
+        is_refused(&fleet, "vm migrate web", "kept disk vda is not completely copied")?;
+        fleet.line("vm discard-disk web vda --wait")?;
+        await_vm(&fleet, "it needs no backup", |vm| vm.status.fills.is_empty())
+    }
 }

@@ -1,5 +1,5 @@
 //! Serves the [origin](crate::origin::Origin) of a disk to its guest's QEMU. Unlike [`export`](super::export()), it handles requests side by
-//! side, outlasts errors, and says where the disk is empty.
+//! side, and outlasts errors.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,6 @@ use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, watch};
 
 use super::export::{EINVAL, READ_BYTES_MAX, READ_ONLY, Request, UNSUPPORTED};
-use super::status::{BLOCK_STATUS, META_CONTEXT, SET_META_CONTEXT, STATUS};
 use super::{
     ACKNOWLEDGED, CHUNK, DATA, DONE, EXPORT_NAME, FAILURE, FIXED_NEWSTYLE, INIT, OPTION, OPTION_REPLY, READ,
     READS_MAX, STRUCTURED_REPLY, WORDS_BYTES_MAX, ZEROES_BYTES,
@@ -21,10 +20,6 @@ use crate::origin::{Origin, SharedOrigin};
 
 /// After so long a request fails, and its guest is paused. Storage that is gone may never respond.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(20);
-/// The only metadata context, and its number.
-const ALLOCATION: (&[u8], u32) = (b"base:allocation", 1);
-/// The status of an empty extent. With the flag for zeros too, QEMU would copy it.
-const HOLE: u32 = 1;
 const EIO: u32 = 5;
 
 /// A call of the origin, which may block.
@@ -113,24 +108,13 @@ impl OriginServer {
                     chunk(DATA, &[&offset.to_be_bytes(), &data])
                 })
             }
-            BLOCK_STATUS => {
-                self.call(move |origin| origin.extent(offset, end)).await.map(|(has_data, end)| {
-                    let length = u32::try_from(end - offset).unwrap_or(length);
-                    chunk(
-                        STATUS,
-                        &[[ALLOCATION.1, length, if has_data { 0 } else { HOLE }]
-                            .map(u32::to_be_bytes)
-                            .as_flattened()],
-                    )
-                })
-            }
             _ => return failure(EINVAL),
         };
         reply.unwrap_or_else(|_| failure(EIO))
     }
 }
 
-/// The client is a QEMU that Dunlin has started, which asks for structured replies and for nothing but [`ALLOCATION`].
+/// The client is a QEMU that Dunlin has started, which asks for structured replies. It gets no block status.
 async fn handshake(stream: &mut UnixStream, size_bytes: u64) -> io::Result<()> {
     stream
         .write_all(&[&INIT.to_be_bytes()[..], &OPTION.to_be_bytes(), &FIXED_NEWSTYLE.to_be_bytes()].concat())
@@ -153,11 +137,6 @@ async fn handshake(stream: &mut UnixStream, size_bytes: u64) -> io::Result<()> {
                 return stream.write_all(&export.concat()).await;
             }
             STRUCTURED_REPLY => reply(ACKNOWLEDGED, &[]),
-            SET_META_CONTEXT => [
-                reply(META_CONTEXT, &[&ALLOCATION.1.to_be_bytes(), ALLOCATION.0].concat()),
-                reply(ACKNOWLEDGED, &[]),
-            ]
-            .concat(),
             _ => reply(UNSUPPORTED, &[]),
         };
         stream.write_all(&response).await?;

@@ -6,13 +6,13 @@ use std::ops::Range;
 
 use super::{ACKNOWLEDGED, Client, WORDS_BYTES_MAX, option, option_answer, wrong};
 
-pub(super) const SET_META_CONTEXT: u32 = 10;
-pub(super) const META_CONTEXT: u32 = 4;
-pub(super) const BLOCK_STATUS: u16 = 7;
+const SET_META_CONTEXT: u32 = 10;
+const META_CONTEXT: u32 = 4;
+const BLOCK_STATUS: u16 = 7;
 /// Flag of a request: only the first extent is wanted.
 const ONLY_ONE: u16 = 1 << 3;
 /// Type of the chunk with the block status.
-pub(super) const STATUS: u16 = 5;
+const STATUS: u16 = 5;
 
 /// How much of a disk one request is about, bytes: the maximum of the protocol in whole MiB.
 const ASKED_BYTES_MAX: u32 = 4095 << 20;

@@ -91,6 +91,13 @@ impl DiskFile {
         nbd::serve_options(&options.secret, &options.image, is_writable, folder)
     }
 
+    /// Serves the disk for a reader that verifies what it gets. It takes no locks on a file, which may so be changed or deleted meanwhile.
+    pub fn serve_unlocked(&self, folder: &Path) -> io::Result<NbdDisk> {
+        let options = self.options("served")?;
+        let image = options.image + if self.network.is_none() { ",file.locking=off" } else { "" };
+        nbd::serve_options(&options.secret, &image, false, folder)
+    }
+
     /// A `qemu-img` that reads the disk. It takes no locks on a file: on a network share, locks of other
     /// programs on this host would be in its way, and its own would delay the start of a guest.
     fn reading(&self, verb: &'static str, args: &[&str]) -> DriverResult<(Command, DiskOptions)> {

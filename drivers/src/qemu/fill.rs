@@ -1,5 +1,5 @@
-//! Fills a disk from its origin while the guest runs, by QEMU's job `block-stream`. The job skips what the disk has, so after any
-//! failure it is simply started again.
+//! Fills a disk from its origin while the guest runs, by QEMU's job `block-stream`. The job skips what the disk has, so a new
+//! process simply starts it again. An error only pauses it: QEMU 7.2 can crash if it ends while reads of the guest fail.
 
 use dunlin_model::Name;
 use dunlin_model::vm::fill::FillProgress;
@@ -41,13 +41,17 @@ impl Owner {
         let job = find(&jobs, "device", &id);
         match job {
             None => {
-                let stream = json!({ "job-id": id, "device": node, "speed": speed, "auto-finalize": false });
+                let stream = json!({ "job-id": id, "device": node, "speed": speed, "auto-finalize": false, "on-error": "stop" });
                 self.qmp.run("block-stream", stream).await?;
             }
             Some(job) if job["status"] == "pending" => {
                 // Otherwise a crash could leave a header without an origin, and tables that still rely on it.
                 self.flush(&node).await?;
                 self.qmp.run("job-finalize", json!({ "id": id })).await?;
+            }
+            // Its `io-status` says nothing, since `cont` resets that.
+            Some(job) if job["status"] == "paused" => {
+                self.qmp.run("job-resume", json!({ "id": id })).await?;
             }
             Some(job) if job["speed"] != speed => {
                 self.qmp.run("block-job-set-speed", json!({ "device": id, "speed": speed })).await?;
@@ -56,7 +60,11 @@ impl Owner {
         }
         let bytes = |key: &str| u128::from(job.and_then(|job| job[key].as_u64()).unwrap_or(0));
         let percent = u32::try_from(bytes("offset") * 100 / bytes("len").max(1)).unwrap_or(u32::MAX);
-        Ok(FillProgress { percent: percent.min(99), problem: self.origins.problem(disk) })
+        let problem = match job {
+            Some(job) if job["io-status"] == "nospace" => "there is no space left for the disk".to_owned(),
+            _ => self.origins.problem(disk),
+        };
+        Ok(FillProgress { percent: percent.min(99), problem })
     }
 
     /// QMP has no command for it.

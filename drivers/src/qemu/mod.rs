@@ -65,6 +65,7 @@ mod network_disk;
 mod new_disk;
 mod numa;
 mod open_disk;
+mod origin_map;
 mod origins;
 mod outgoing;
 mod owner;

@@ -10,9 +10,11 @@ use dunlin_model::fnv::Fnv;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use super::origin_map;
 use super::shared_folder::SharedFolder;
 use crate::hypervisor::SharedOrigin;
 use crate::nbd::OriginServer;
+use crate::on_own_thread;
 
 /// How long reads wait for an agent that restarts, s. Then the guest is paused.
 const RECONNECT_S: u32 = 15;
@@ -26,12 +28,24 @@ fn socket(disk: &Name) -> String {
     format!("origin-{:016x}", Fnv::of(disk.as_str().as_bytes()))
 }
 
+fn map_file(disk: &Name) -> String {
+    format!("{}.map", socket(disk))
+}
+
 /// The block node by which QEMU reads the origin of a disk.
 pub(super) fn node(disk: &Name) -> Value {
     let server = json!({ "type": "unix", "path": socket(disk) });
     json!({
-        "driver": "nbd", "node-name": socket(disk), "server": server, "reconnect-delay": RECONNECT_S, "read-only": true,
+        "driver": "qcow2", "node-name": socket(disk), "read-only": true, "l2-cache-size": 2 * origin_map::CLUSTER_BYTES,
+        "file": { "driver": "file", "filename": map_file(disk), "locking": "off" },
+        "data-file": { "driver": "nbd", "server": server, "reconnect-delay": RECONNECT_S },
     })
+}
+
+/// Writes the [map](origin_map) that the node needs.
+pub(super) async fn write_map(folder: &SharedFolder, disk: &Name, origin: SharedOrigin) -> io::Result<()> {
+    let file = folder.create(&map_file(disk))?;
+    on_own_thread(move || origin_map::write(&file, &*origin)).await
 }
 
 impl Origins {

@@ -25,7 +25,7 @@ use super::fault::Fault;
 use super::fd_sets::SetPaths;
 use super::fork::{Forked, GuestFiles, NewProcess};
 use super::lost_locks::LockWatch;
-use super::origins::Origins;
+use super::origins::{self, Origins};
 use super::owner::{Ask, Owner, State};
 use super::pci::PciPorts;
 use super::process::Process;
@@ -164,6 +164,8 @@ pub(super) async fn bring_up(pending: PendingOwner, launch: Launch) {
             if let Err(e) = owner.store(true).await {
                 tracing::warn!(vm = %launch.vm, error = %chain(&e), "could not store the record of a started guest");
             }
+            // It keeps the origins open.
+            drop(launch);
             owner.run().await;
         }
         failed => {
@@ -226,6 +228,9 @@ async fn come_up(pending: PendingOwner, launch: &Launch, paths: &mut SetPaths) -
     *paths = files.sets.paths();
     let (mut origins, folder) = (Origins::default(), SharedFolder::of(&pending.dir, &record));
     for (disk, origin) in &launch.origins {
+        origins::write_map(&folder, disk, Arc::clone(origin))
+            .await
+            .map_err(failed("cannot write to", &folder.path))?;
         origins.serve(&folder, disk, Arc::clone(origin)).map_err(failed("cannot listen in", &folder.path))?;
     }
     let new = NewProcess {

@@ -17,7 +17,7 @@ pub(crate) struct Like(Mutex<NbdDisk>);
 impl Like {
     /// None: it cannot be read, so everything is fetched. Blocks.
     pub(crate) fn open(file: &DiskFile, sockets: &Path) -> Option<Self> {
-        let served = file.serve(false, sockets);
+        let served = file.serve_unlocked(sockets);
         served
             .inspect_err(|error| tracing::warn!(%error, "a restore cannot use the earlier disk"))
             .ok()

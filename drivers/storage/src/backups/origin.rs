@@ -1,6 +1,7 @@
 //! A disk in a backup, as the origin of one that is filled while its guest runs.
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -71,18 +72,12 @@ impl Origin for BackupOrigin {
         self.access()?.read(0, offset, length).map_err(io::Error::other)
     }
 
-    fn extent(&self, offset: u64, limit: u64) -> io::Result<(bool, u64)> {
-        let (access, first) = (self.access()?, offset / PIECE_BYTES);
-        let pieces = &access.disks[0].pieces;
-        let later = pieces[pieces.partition_point(|(number, _)| u64::from(*number) < first)..]
-            .iter()
-            .map(|(number, _)| u64::from(*number));
-        let run = later
-            .clone()
-            .zip(first..limit.div_ceil(PIECE_BYTES))
-            .take_while(|(number, expected)| number == expected)
-            .count() as u64;
-        let end = if run > 0 { Some(first + run) } else { later.clone().next() };
-        Ok((run > 0, end.map_or(limit, |end| limit.min(end * PIECE_BYTES))))
+    fn data(&self) -> io::Result<Vec<Range<u64>>> {
+        let access = self.access()?;
+        let (disk, start) = (&access.disks[0], |piece: &(u32, _)| u64::from(piece.0) * PIECE_BYTES);
+        let runs = disk.pieces.chunk_by(|one, next| one.0 + 1 == next.0);
+        Ok(runs
+            .map(|run| start(&run[0])..disk.size_bytes.min(start(&run[run.len() - 1]) + PIECE_BYTES))
+            .collect())
     }
 }
