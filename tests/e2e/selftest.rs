@@ -285,6 +285,22 @@ mod long {
     }
 
     #[test]
+    fn real_qemu_a_cluster_that_is_restored_to_a_drill_deletes_the_guest() -> anyhow::Result<()> {
+        let fleet = start(1, 3, "qemu")?;
+        let child = spawn_drill(&fleet)?;
+        let (file, controller) =
+            (fleet.scratch().join("drill.backup").display().to_string(), fleet.controller(1)?);
+        fleet.ok(&["backup", &file])?;
+        stdout(child)?;
+        controller.kill()?;
+        let value = |flag| controller.words.iter().skip_while(|word| *word != flag).nth(1).context(flag);
+        std::fs::remove_dir_all(value("--data-dir")?)?;
+        fleet.ok(&["restore", &file, "--member", value("--member")?, "--data-dir", value("--data-dir")?])?;
+        fleet.up()?;
+        nothing_is_left(&fleet)
+    }
+
+    #[test]
     fn real_qemu_it_gives_way_to_a_drain() -> anyhow::Result<()> {
         let fleet = start(1, 2, "qemu")?;
         let child = spawn(&fleet, &["host-1"])?;

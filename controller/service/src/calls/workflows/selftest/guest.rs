@@ -34,6 +34,8 @@ pub(super) const WAIT_LIMIT: Duration = Duration::from_secs(180);
 const PLACEMENT_LIMIT: Duration = Duration::from_secs(20);
 /// A request is repeated so often, since a guest that boots loses its input.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(300);
+/// The console is opened again after so long. An agent that is killed while it is being opened never responds.
+const EXCHANGE_LIMIT: Duration = Duration::from_secs(30);
 /// So much of the console's output is searched for a response.
 const OUTPUT_BYTES_MAX: usize = 4_096;
 
@@ -186,7 +188,7 @@ impl<'a> Guest<'a> {
         let response = async {
             loop {
                 // The console is not there for a moment after a revert or a migration.
-                match self.exchange(&id, request).await {
+                match tokio::time::timeout(EXCHANGE_LIMIT, self.exchange(&id, request)).await.ok().flatten() {
                     Some(response) => return response.map_err(failure),
                     None => tokio::time::sleep(REPEAT_INTERVAL).await,
                 }

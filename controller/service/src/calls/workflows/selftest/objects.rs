@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use dunlin_model::image::{ImageFormat, ImageSpec};
 use dunlin_model::project::ProjectSpec;
-use dunlin_model::vm::{Arch, VmPhase};
+use dunlin_model::vm::{Arch, Vm, VmPhase};
 use dunlin_model::{ErrorCode, Fault, ImageId, Kind, Labels, Metadata, Name, Object, ProjectId};
 use dunlin_state::State;
 use dunlin_state::rights::Subject;
@@ -140,21 +140,15 @@ pub(super) async fn delete_guests(steps: &Steps) -> Result<(), Fault> {
     Ok(())
 }
 
-/// After a restore of the cluster, a guest cannot be deleted until its host has reported it.
-fn await_hosts(state: &State, project: &Name) -> Result<(), Fault> {
-    let mut guests = state.vms().filter(|vm| vm.spec.project == *project);
-    let refusal = guests.find_map(|vm| state.refuse_disk_access(vm).err());
-    refusal.map_or(Ok(()), |refusal| Err(Fault::new(ErrorCode::Unavailable, refusal.message)))
-}
-
 /// Deletes all. It is repeated until it succeeds, so the task lasts for as long as a host that has one of its VMs is down.
 pub(in super::super) async fn clean_up(steps: &Steps) -> Result<(), Fault> {
     let project = project(steps)?;
-    let left = |state: &State| {
-        let vm = state.vms().find(|vm| vm.spec.project == project && vm.status.phase == VmPhase::Deleting)?;
-        Some(vm.metadata.name.clone())
+    // A guest's deletion is refused for a while in a restored cluster, and while its host is down.
+    let is_doomed = |vm: &&Vm| {
+        let is_own = vm.metadata.name.as_str().ends_with(&steps.tail()) && !vm.spec.protected;
+        vm.spec.project == project && (is_own || vm.status.phase == VmPhase::Deleting)
     };
-    await_hosts(&steps.node.replica.read(), &project)?;
+    let left = |state: &State| state.vms().find(is_doomed).map(|vm| vm.metadata.name.clone());
     delete_guests(steps).await?;
     if tokio::time::timeout(DELETION_TIME, steps.until(|state| left(state).is_none())).await.is_err() {
         let vm = left(&steps.node.replica.read()).map(|name| name.to_string()).unwrap_or_default();

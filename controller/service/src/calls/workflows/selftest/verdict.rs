@@ -71,6 +71,9 @@ pub(super) fn of_fault(check: SelftestCheck, (host, subject): (&str, &str), faul
         dunlin_model::ErrorCode::NoCapacity => {
             format!("{host} has to be up, and have room for a small VM; see `dunlin explain host {host}`")
         }
+        dunlin_model::ErrorCode::QuotaExceeded => {
+            "remove the quota from the project of the self-test".to_owned()
+        }
         _ if fault.message.contains("fetch image") => {
             format!("let {host} open further connections to the controllers, and check its free space")
         }
