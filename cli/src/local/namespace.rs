@@ -42,7 +42,11 @@ pub(super) fn make(plan: &FleetRecord) -> Result<(), Failure> {
 /// Removes what [`make`] created. Missing parts are no error.
 pub(super) fn remove(plan: &FleetRecord) -> Result<(), Failure> {
     for number in 1..=plan.hosts {
-        let name = plan.namespace(number);
+        let (name, outer) = (plan.namespace(number), format!("dl{}{number}", plan.tag));
+        // The namespace would keep it for as long as the kernel has one of its connections.
+        if exists(&["link", "show", &outer]) {
+            ip(&["link", "delete", &outer])?;
+        }
         if exists(&["netns", "pids", &name]) {
             ip(&["netns", "delete", &name])?;
         }
