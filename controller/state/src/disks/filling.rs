@@ -36,11 +36,25 @@ pub(crate) fn refuse_reading(vm: &Vm) -> Result<(), Rejected> {
     })
 }
 
+/// A kept disk stays on its host and is set aside there, where nothing could complete it.
+fn refuse_leaving(vm: &Vm) -> Result<(), Rejected> {
+    let Some(disk) = vm.status.kept_disks.keys().find(|disk| vm.status.fills.contains_key(*disk)) else {
+        return Ok(());
+    };
+    let name = &vm.metadata.name;
+    let message = format!(
+        "VM {name}: its kept disk {disk} is not completely copied from its backup; attach it until it is, or run `dunlin vm discard-disk {name} {disk}`"
+    );
+    Err(Rejected::new(ErrorCode::WrongState, message))
+}
+
 /// Refuses a write that needs complete disks. A backup is refused whenever it begins to read.
 pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
     let vm = match write {
         Write::CreateSnapshot { spec, .. } => spec.vm,
-        Write::CreateMigration { spec, .. } => spec.vm,
+        Write::CreateMigration { spec, .. } => {
+            return state.vm(spec.vm).map_or(Ok(()), |vm| refuse_reading(vm).and(refuse_leaving(vm)));
+        }
         Write::CloneVm { from, .. } => *from,
         Write::CreateTask { spec, .. } | Write::StartWorkflow { spec, .. } if spec.kind == Kind::Vm => {
             match spec.act {

@@ -68,6 +68,11 @@ pub(crate) fn status_after(state: &State, vm: &Vm, spec: &VmSpec) -> VmStatus {
     };
     status.kept_disks.retain(|name, _| !names(&spec.disks, name));
     status.kept_in_pools.retain(|name, _| !names(&spec.disks, name));
+    // A disk that was never made has nothing to complete.
+    let is_unmade = |name: &Name| vm.status.is_new() || vm.status.unmade_disks.contains(name);
+    status
+        .fills
+        .retain(|name, _| !names(&vm.spec.disks, name) || names(&spec.disks, name) || !is_unmade(name));
     let is_listed = |pool: &Name| status.kept_in_pools.values().any(|kept| kept.pool == *pool);
     let stays = spec.own_pools();
     let left = vm.spec.own_pools().into_iter().filter(|pool| !stays.contains(pool) && !is_listed(pool));

@@ -164,8 +164,12 @@ fn changed_disk(old: &Vm, new: &Vm, step: &Step) -> Option<String> {
             || status.kept_disks.contains_key(name)
             || status.kept_in_pools.contains_key(name)
     };
+    let is_unmade = |name: &Name| old.status.is_new() || old.status.unmade_disks.contains(name);
+    let matters = |name: &Name| {
+        is_there(name) && (!is_unmade(name) || new.spec.disks.iter().any(|disk| disk.name == *name))
+    };
     if let Some(name) =
-        old.status.fills.keys().find(|name| is_there(name) && !status.fills.contains_key(*name))
+        old.status.fills.keys().find(|name| matters(name) && !status.fills.contains_key(*name))
     {
         return (!step.is_filled).then(|| format!("{name} counts as complete without a report"));
     }
