@@ -230,6 +230,10 @@ impl Inner {
     }
 }
 
+fn is_recent(leader_heard: Option<Instant>) -> bool {
+    leader_heard.is_some_and(|heard| heard.elapsed() < LEADER_SILENCE_MAX)
+}
+
 impl VmTable {
     /// The table for a journal with these records. A VM whose record is damaged has an empty one among `records`.
     pub(crate) fn new(records: Vec<Record>, damaged: &[Damaged]) -> Self {
@@ -348,7 +352,7 @@ impl VmTable {
             is_unsaved: slot.unsaved.is_some(),
             away: slot.driver().and_then(|driver| inner.away.get(&driver)).cloned(),
             has_desired_set: inner.has_desired_set,
-            has_leader: inner.leader_heard.is_some_and(|heard| heard.elapsed() < LEADER_SILENCE_MAX),
+            has_leader: is_recent(inner.leader_heard),
         })
     }
 
@@ -356,6 +360,10 @@ impl VmTable {
     pub(crate) fn with_current_record(&self, look: &Look) -> Look {
         let record = self.look(look.record.vm).map_or_else(|| Arc::clone(&look.record), |now| now.record);
         Look { record, ..look.clone() }
+    }
+
+    pub(crate) fn has_leader(&self) -> bool {
+        is_recent(self.lock().leader_heard)
     }
 
     /// Notes that the leader has just sent something, or that its session has ended.

@@ -85,7 +85,7 @@ fn lose_first_site(main: &Fleet, spare: &Fleet, boot: u32) -> anyhow::Result<()>
     let log = main.run(&["vm", "logs", "web"])?.stdout;
     ensure!(main.guests(&vm).is_empty() && !log.contains(&format!("boot {boot} ")), "it has started: {log}");
     ensure!(main.vm("web")?.status.volumes_on.is_some(), "its disks are gone");
-    prints(main, "vm start web", "it belongs to cluster")
+    prints(main, "vm start web", "it belongs to another site")
 }
 
 fn there_and_back_and_lost(main: &Fleet, spare: &Fleet) -> anyhow::Result<()> {

@@ -1,20 +1,21 @@
 //! Reads the records of the sites that share a pool, and writes that of this cluster if the host keeps the pool.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dunlin_model::Name;
-use dunlin_model::site_record::{SiteRecord, SitesSeen};
+use dunlin_model::site_record::{Claim, SiteRecord, SitesSeen};
+use dunlin_model::{ClusterId, Name, VmId};
 use dunlin_storage::backups::{BackupError, Progress, Store, in_background};
 use dunlin_storage::limits::under_way::UnderWay;
 use tokio_util::sync::CancellationToken;
 
 use crate::host::Host;
+use crate::vm_table::Look;
 
 /// Interval at which the pools are gone through.
 const TICK: Duration = Duration::from_secs(1);
-/// Ticks between two readings by the keeper. A forced failover waits for several of them.
+/// Ticks between two readings by the keeper, and by hosts without a leader. A forced failover waits for several of them.
 const KEEPER_TICKS: u64 = 3;
 /// The same for other hosts, which only have to know of a claim that the keeper has missed.
 const OTHER_TICKS: u64 = 60;
@@ -37,7 +38,7 @@ pub(crate) async fn run(host: Arc<Host>) {
             let last = host.pools.sites.borrow().get(pool).cloned().unwrap_or_default();
             let is_current = last.sequences.is_some()
                 && own.as_ref().map_or(last.records.is_empty(), |own| last.records.contains(own));
-            let interval = if own.is_some() { KEEPER_TICKS } else { OTHER_TICKS };
+            let interval = if own.is_some() || !host.vms.has_leader() { KEEPER_TICKS } else { OTHER_TICKS };
             let Some(turn) =
                 (!is_current || tick % interval == 0).then(|| under_way.begin(order.uid)).flatten()
             else {
@@ -64,14 +65,14 @@ pub(crate) async fn run(host: Arc<Host>) {
 }
 
 struct Exchange {
-    cluster: dunlin_model::ClusterId,
+    cluster: ClusterId,
     own: Option<SiteRecord>,
     reads_clock: bool,
 }
 
 impl Exchange {
     /// Blocks.
-    fn run(&self, store: &Store, ahead_s: i64) -> Result<SitesSeen, BackupError> {
+    fn run(&self, store: &Store, ahead_s: i64) -> Result<(SitesSeen, BTreeSet<VmId>), BackupError> {
         let (records, problem) = match store.exchange_records(self.own.as_ref()) {
             Ok(records) => (records, String::new()),
             // What the others have claimed counts even if this site cannot write.
@@ -90,8 +91,9 @@ impl Exchange {
             measured.filter(|measured| measured.abs_diff(ahead_s) > CLOCK_NOISE_S).unwrap_or(ahead_s);
         let others = records.iter().filter(|record| record.cluster != self.cluster);
         let sequences = Some(others.map(|record| (record.cluster, record.sequence)).collect());
+        let lost = lost_vms(self.cluster, &records);
         let records = records.into_iter().filter(|_| self.own.is_some()).map(Into::into).collect();
-        Ok(SitesSeen { sequences, records, ahead_s, problem })
+        Ok((SitesSeen { sequences, records, ahead_s, problem }, lost))
     }
 }
 
@@ -105,6 +107,38 @@ async fn exchange(host: &Host, pool: Name, exchange: Exchange, last: SitesSeen) 
         }
         Err(why) => Err(why),
     };
-    let seen = seen.unwrap_or_else(|problem| SitesSeen { problem, ..last });
+    let (seen, lost) = seen.unwrap_or_else(|problem| (SitesSeen { problem, ..last }, BTreeSet::new()));
     host.pools.sites.send_if_modified(|all| all.insert(pool, seen.clone()) != Some(seen));
+    for look in lost.into_iter().filter_map(|vm| host.vms.look(vm)).filter(|look| !look.has_leader) {
+        power_off(host, &look).await;
+    }
+}
+
+/// The VMs that another site has taken or is taking by force. This site's request for a VM is in the pool before it takes that.
+fn lost_vms(cluster: ClusterId, records: &[SiteRecord]) -> BTreeSet<VmId> {
+    let own = records.iter().find(|record| record.cluster == cluster);
+    let is_lost = |(vm, claim): &(&VmId, &Claim)| {
+        let is_forced = claim.request.is_some_and(|request| request.is_forced);
+        let epoch = if is_forced { claim.requested } else { claim.held };
+        own.is_some_and(|own| epoch > own.claims.get(vm).map_or(0, |own| own.requested))
+    };
+    records
+        .iter()
+        .filter(|record| record.cluster != cluster)
+        .flat_map(|record| &record.claims)
+        .filter(is_lost)
+        .map(|(vm, _)| *vm)
+        .collect()
+}
+
+/// Does what the leader would have ordered.
+async fn power_off(host: &Host, look: &Look) {
+    let has_guest = look.guest.as_ref().is_some_and(|guest| !guest.has_ended());
+    let (vm, Some(driver)) = (look.record.vm, host.driver_of(look).ok().filter(|_| has_guest)) else {
+        return;
+    };
+    tracing::warn!(%vm, "another site has claimed a VM, and no controller responds: powering it off");
+    if let Err(error) = driver.destroy(vm).await {
+        tracing::error!(%vm, %error, "a VM that another site has claimed could not be powered off");
+    }
 }

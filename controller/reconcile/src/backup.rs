@@ -36,9 +36,17 @@ pub(super) fn order(state: &State, task: &Task) -> Option<(Option<SnapshotOrder>
         }
         Act::CheckBackups { .. } | Act::ListBackups => {
             let (pool, after) = (task.spec.name.clone(), task.status.checked);
+            // A failover must not stop a VM for a backup whose manifest was damaged since it was listed.
+            let has_site_task = state.active_tasks().any(|task| matches!(task.spec.act, Act::Site(_)));
+            let is_needed_now = |backup: &Backup| {
+                let of = state.pool_named(&pool).zip(backup.status.vm).filter(|_| has_site_task);
+                of.and_then(|(pool, vm)| state.recovery_point(pool, vm, None))
+                    .is_some_and(|(point, _)| point.metadata.uid == backup.metadata.uid)
+            };
             let is_known = |backup: &&Backup| {
                 backup.spec.pool == pool
                     && backup.status.taken.is_some()
+                    && !is_needed_now(backup)
                     && backup.status.phase != dunlin_model::backup::BackupPhase::Creating
             };
             let known = (task.spec.act == Act::ListBackups).then(|| {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus};
 use dunlin_model::network::SecurityGroupSpec;
 use dunlin_model::pool::Pool;
+use dunlin_model::recovery_plan::WAS_ON_LABEL;
 use dunlin_model::selector::LabelSelector;
 use dunlin_model::site_record::{Claim, Handover, Inventory, Response};
 use dunlin_model::task::{Act, TaskSpec};
@@ -97,6 +98,9 @@ fn hand_over(
         _ if vm.status.saved.is_some() => return refused("its saved memory would be lost; start it first"),
         _ => {}
     }
+    if let Some(why) = state.why_other_pool(pool, vm.metadata.uid) {
+        return refused(why);
+    }
     if let Some(backup) = unchanged_backup(vm).filter(|_| !is_on && !has_host) {
         return Step::Done(Handover::BackedUp(backup));
     }
@@ -116,7 +120,7 @@ fn hand_over(
             // It has no guest to shut down, and gets none while it is claimed.
             (VmPhase::Pending | VmPhase::Starting | VmPhase::Failed, ..) if is_on => return stop(),
             (.., Some(backup)) => return outcome_of(backup),
-            _ if !is_on && !has_host => last_backup(vm, pool, uid("backup")),
+            _ if !is_on && !has_host => last_backup(vm, pool, uid("backup"), response.was_on),
             (VmPhase::Running | VmPhase::Paused, None, _) if is_on => shutdown(vm, uid("shutdown")),
             (_, Some(task), _) if is_on && task.status.phase.is_terminal() => {
                 return refused(format!(
@@ -177,8 +181,9 @@ fn shutdown(vm: &Vm, uid: Uuid) -> Write {
     Write::CreateTask { uid: TaskId(uid), name: named(vm, uid), spec }
 }
 
-fn last_backup(vm: &Vm, pool: &Pool, uid: Uuid) -> Write {
-    let metadata = Metadata::new(named(vm, uid), BackupId(Uuid::nil()), Labels::new());
+fn last_backup(vm: &Vm, pool: &Pool, uid: Uuid, was_on: bool) -> Write {
+    let labels = Labels::from_iter(was_on.then(|| (WAS_ON_LABEL.to_owned(), "true".to_owned())));
+    let metadata = Metadata::new(named(vm, uid), BackupId(Uuid::nil()), labels);
     let spec =
         BackupSpec { expires: true, ..BackupSpec::new(vm.metadata.name.clone(), pool.metadata.name.clone()) };
     Write::Object(ObjectWrite::Create {

@@ -157,6 +157,9 @@ fn request(
         let message = format!("at most {SITE_VMS_MAX} VMs can change sites through one pool");
         return Err(Rejected::new(ErrorCode::TooMany, message));
     }
+    vms.iter()
+        .find_map(|vm| draft.state.why_other_pool(&pool, *vm))
+        .map_or(Ok(()), |why| Err(refusal(why)))?;
     edit(draft, uid, |own| {
         for vm in vms.iter().filter(|vm| !sites.has(&pool, **vm)) {
             let claim = own.claims.entry(*vm).or_default();

@@ -159,6 +159,19 @@ impl State {
         self.site_pools().find_map(|(pool, sites)| Some((&pool.metadata.name, sites.bar(pool, vm)?)))
     }
 
+    /// Why the VM cannot change sites through this pool. Claims in two pools know nothing of each other, so they could stop it at both sites.
+    #[must_use]
+    pub fn why_other_pool(&self, pool: &Pool, vm: VmId) -> Option<String> {
+        let mut others = self.site_pools().filter(|(other, _)| other.metadata.uid != pool.metadata.uid);
+        let (other, _) = others.find(|(other, sites)| {
+            sites.bar(other, vm).is_some() || other.spec.follow && sites.held(vm) > 0
+        })?;
+        Some(format!(
+            "it changes sites through pool {}, as long as that allows failovers",
+            other.metadata.name
+        ))
+    }
+
     /// The cluster that has requested or taken the VM of a backup, and may have no other data of it yet. It holds a backup only from the
     /// VM's first start there.
     #[must_use]
@@ -179,7 +192,7 @@ impl State {
     pub fn refuse_claimed(&self, vm: &Vm) -> Result<(), Rejected> {
         let Some((pool, bar)) = self.site_bar(vm.metadata.uid) else { return Ok(()) };
         let why = match bar {
-            Bar::Held(site) => format!("it belongs to cluster {}", site.name),
+            Bar::Held(site) => format!("it belongs to another site, cluster {}", site.name),
             Bar::Requested(site, _) => format!("cluster {} is taking it over", site.name),
         };
         let is_followed = self.pool_named(pool).is_some_and(|pool| pool.spec.follow);

@@ -12,6 +12,14 @@ use crate::{Invalid, Name, RecoveryPlanId, Resource, Timestamp, bandwidth};
 pub const PLAN_VMS_MAX: usize = 2_000;
 /// The label of the VMs and networks of a drill. Its value is the UID of the task.
 pub const DRILL_LABEL: &str = "drill";
+/// The label of a backup for which a planned failover has shut the VM down.
+pub const WAS_ON_LABEL: &str = "was-on";
+
+/// Is a VM that is taken over from this backup to start?
+#[must_use]
+pub fn was_on(backup: &crate::backup::Backup) -> bool {
+    !backup.status.was_off() || backup.metadata.labels.contains_key(WAS_ON_LABEL)
+}
 /// Longest tolerated loss, minutes: a year.
 const RPO_MAX_MIN: u64 = 366 * 24 * 60;
 /// Most entries of a map: as many as there are VLANs.

@@ -1,5 +1,6 @@
 //! The same through a bucket, with a link that fails.
 
+use dunlin_tests::pool;
 use dunlin_tests::s3::{BUCKET, Fault, Proxy, Server};
 
 use super::*;
@@ -17,12 +18,12 @@ fn sites() -> anyhow::Result<Sites> {
     let (server, main, spare) = (Server::start()?, cluster()?, cluster()?);
     let link = |fleet: &Fleet| Proxy::start(&server, &fleet.lan_address(254)?);
     let links = [link(&main)?, link(&spare)?];
-    let create = |link: &Proxy| {
-        format!("pool create offsite --s3 {}/{BUCKET}/a {} --wait", link.endpoint, server.login())
-    };
+    let create =
+        |link: &Proxy| format!("pool create offsite --s3 {}/{BUCKET}/a {}", link.endpoint, server.login());
     let (created, key) = (main.line(&create(&links[0]))?, spare.scratch().join("key"));
     let (_, rest) = created.split_once("backup key: ").with_context(|| created.clone())?;
     std::fs::write(&key, rest.lines().next().unwrap_or_default())?;
+    pool::ready_on(&main, "offsite", 1)?;
     main.line("pool set offsite --failover on")?;
     main.line("network create inner --subnet 192.168.77.0/24")?;
     main.create_ticking(
@@ -33,6 +34,7 @@ fn sites() -> anyhow::Result<Sites> {
     later(&main, 3)?;
     main.line("vm backup web --to offsite --wait")?;
     spare.line(&format!("{} --follow --backup-key-file {}", create(&links[1]), key.display()))?;
+    pool::ready_on(&spare, "offsite", 1)?;
     spare.line("site create all --pool offsite --rpo 1m")?;
     prints(&spare, "site forecast all", "1 of 1 VMs can start here")?;
     Ok(Sites { main, spare, links, _server: server })
@@ -65,4 +67,57 @@ fn real_qemu_a_site_that_was_cut_off_stops_its_copy() -> anyhow::Result<()> {
     resumed_at(spare, 2)?;
     is_filled(spare, "web")?;
     hand_over(spare, main, "site failback offsite --planned", 3)
+}
+
+/// Two clusters with the directory pools `offsite` and `other`, a plan for each, and backups of `web` in both.
+fn sites_with_two_pools(options: &[&str]) -> anyhow::Result<([tempfile::TempDir; 2], Fleet, Fleet)> {
+    let (folders, main, spare) = ([tempfile::tempdir()?, tempfile::tempdir()?], cluster()?, cluster()?);
+    main.create_ticking("web", "empty=64,format=qcow2", options)?;
+    later(&main, 3)?;
+    for ((pool, plan), folder) in [("offsite", "all"), ("other", "other")].into_iter().zip(&folders) {
+        let create = format!("pool create {pool} --path {} --wait", folder.path().display());
+        main.line(&create)?;
+        main.line(&format!("pool set {pool} --failover on"))?;
+        main.line(&format!("vm backup web --to {pool} --wait"))?;
+        spare.line(&format!("{create} --follow"))?;
+        spare.line(&format!("site create {plan} --pool {pool}"))?;
+    }
+    Ok((folders, main, spare))
+}
+
+#[test]
+fn real_qemu_a_protected_vm_keeps_to_its_pool_and_its_project() -> anyhow::Result<()> {
+    let (_folders, main, spare) = sites_with_two_pools(&["--protect"])?;
+    hand_over(&main, &spare, "site failover all --planned", 2)?;
+    hand_over(&spare, &main, "site failback offsite --planned", 3)?;
+    prints(&spare, "site failover other --planned", "it changes sites through pool offsite")?;
+    ensure!(main.vm("web")?.status.phase == VmPhase::Running);
+
+    let lines = "vm destroy web --wait; project create bank; vm transfer web --to bank; vm backup bank/web --to offsite --wait";
+    lines.split("; ").try_for_each(|line| main.line(line).map(drop))?;
+    prints(&spare, "site failover all --planned", "it is in project bank at the other site")
+}
+
+#[test]
+fn real_qemu_a_host_without_controllers_stops_its_copy() -> anyhow::Result<()> {
+    let (_folders, main, spare) = sites_with_two_pools(&[])?;
+    hand_over(&main, &spare, "site failover all --planned", 2)?;
+    let vm = spare.vm("web")?;
+    spare.controller(1)?.kill()?;
+    main.line("site failback offsite --force")?;
+    ensure!(spare.guests(&vm).is_empty(), "it runs at both sites");
+    ensure!(main.vm("web")?.status.phase == VmPhase::Running, "it was off only for its last backup");
+    Ok(())
+}
+
+#[test]
+fn real_qemu_a_backup_that_was_damaged_after_its_listing_is_passed_over() -> anyhow::Result<()> {
+    let ([folder, _other], main, spare) = sites_with_two_pools(&[])?;
+    let newest = main.json(&["vm", "backup", "web", "--to", "offsite", "--wait"])?["metadata"].take();
+    let field = |key: &str| newest[key].as_str().unwrap_or_default();
+    prints(&spare, "site forecast all", field("name"))?;
+    std::fs::write(folder.path().join(format!("backups/{}.backup", field("uid"))), "cut")?;
+    prints(&spare, "site forecast all", &format!("its newer backup {} is damaged", field("name")))?;
+    spare.line("site failover all --force")?;
+    resumed_at(&spare, 2).map(drop)
 }

@@ -165,7 +165,11 @@ async fn end(steps: &Steps, result: &Result<String, Stop>) -> Result<(), Fault> 
         Act::Selftest(_) => selftest::end(steps, result).await,
         Act::Site(_) if matches!(result, Err(Stop::Cancelled)) => {
             steps
-                .progress(dunlin_model::task::TaskPhase::Cancelled, 0, "VMs that were taken over stay here")
+                .progress(
+                    dunlin_model::task::TaskPhase::Cancelled,
+                    0,
+                    "it was cancelled; VMs that were taken over stay here",
+                )
                 .await
         }
         _ => steps.end(result).await,

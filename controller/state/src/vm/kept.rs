@@ -30,9 +30,15 @@ pub(crate) fn settle(draft: &mut Draft, vm: &mut Vm) {
     for (name, disk) in left {
         let Some(mut keeper) = draft.state.host(disk.host).cloned() else { continue };
         if draft.state.level() >= Level::OFFLINE_MIGRATION {
+            let lack = vm
+                .status
+                .fills
+                .get(&name)
+                .map(|fill| format!("; it has only a part of backup {}", fill.from.name));
             let message = format!(
-                "its detached disk {name} stays on host {}, in the agent's folder set-aside",
-                keeper.metadata.name
+                "its detached disk {name} stays on host {}, in the agent's folder set-aside{}",
+                keeper.metadata.name,
+                lack.unwrap_or_default()
             );
             draft.event(EventLevel::Warning, "DiskSetAside", &*vm, message);
         }

@@ -19,7 +19,8 @@ pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
             (VmId(*uid), format!("its disk {disk} cannot be discarded"))
         }
         Write::RestoreVm { write, .. } => match &**write {
-            Write::UpdateVm { uid, .. } => {
+            // The disks of a VM that another site has are outdated, and are kept all the same.
+            Write::UpdateVm { uid, .. } if state.site_bar(*uid).is_none() => {
                 (*uid, "a backup can be restored only as a new VM (--as NAME)".to_owned())
             }
             _ => return Ok(()),

@@ -206,7 +206,7 @@ impl Pair {
         };
         let response = site.sites().response(vm);
         let is_confirmed = matches!(response, Some((Handover::BackedUp(_) | Handover::Stopped, _)));
-        let was_on = response.map_or(!backup.status.was_off(), |(_, was_on)| was_on);
+        let was_on = response.map_or(dunlin_model::recovery_plan::was_on(&backup), |(_, was_on)| was_on);
         if !site.change(SiteChange::Take { pool: POOL, vm }) {
             return Err("requested by both");
         }

@@ -50,6 +50,12 @@ impl Relocation {
         if let Some(other) = now.filter(|vm| Some(vm.metadata.uid) != backup.status.vm) {
             return Err(refusal(format!("another VM here is called {}; rename that", other.metadata.name)));
         }
+        if let Some(vm) = now.filter(|vm| vm.spec.project != then.project) {
+            return Err(refusal(format!(
+                "it is in project {} at the other site, and its copy here in {}; transfer or delete that",
+                then.project, vm.spec.project
+            )));
+        }
         let (mut spec, here) = (then.clone(), now.map(|vm| &vm.spec));
         for disk in &mut spec.disks {
             let had =

@@ -13,10 +13,11 @@ mod scope;
 use std::time::Duration;
 
 use dunlin_model::recovery_plan::{SiteAction, SiteReport, SiteTask, SiteVm};
+use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_model::{ErrorCode, Fault, Kind, Revision, VmId};
+use dunlin_model::{ErrorCode, Fault, Kind, Name, Revision, TaskId, VmId};
 use dunlin_state::command::SiteChange;
-use dunlin_state::{Command, State};
+use dunlin_state::{Command, State, Write};
 
 pub(super) use self::drill::{clean_up, is_left};
 use self::scope::{Scope, unread_plan};
@@ -28,6 +29,8 @@ use crate::mint;
 
 /// How long the record may take to get into the pool and back. Requests to a bucket are retried for longer, but nobody should wait for that.
 const RECORD_LIMIT: Duration = Duration::from_secs(30);
+/// How long a task waits for the list of backups. It goes on with the last one, since every second of a failover counts.
+const LISTING_LIMIT: Duration = Duration::from_secs(15);
 /// How long a task waits for its VMs after the last one has come up, unless disks are being written.
 const START_LIMIT: Duration = Duration::from_secs(600);
 /// Interval at which VMs are checked. With a watch, each write of the cluster would cost a pass over all of them.
@@ -49,6 +52,8 @@ pub(super) async fn run(steps: &Steps, request: &SiteTask) -> Result<String, Sto
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     let scope = Scope::of(&steps.node.replica.read(), (steps.task.spec.kind, steps.task.spec.uid), request)?;
+    // A pool that cannot be read shows in the next steps.
+    let _ = tokio::time::timeout(LISTING_LIMIT, list_backups(steps, &scope)).await;
     let (vms, done) = match request.action {
         SiteAction::Forecast => {
             let written = try_record(steps, &scope).await;
@@ -71,6 +76,21 @@ pub(super) async fn run(steps: &Steps, request: &SiteTask) -> Result<String, Sto
 async fn store(steps: &Steps, vms: &[SiteVm]) -> Result<(), Fault> {
     let report = SiteReport { vms: vms.to_vec() }.into();
     steps.propose(Command::Site(SiteChange::Report { task: steps.task.metadata.uid, report })).await
+}
+
+/// Finds the newest backups, and reads the manifests again from which VMs would start.
+async fn list_backups(steps: &Steps, scope: &Scope) {
+    let (pool, uid) = (&scope.pool.metadata, TaskId(mint::uuid()));
+    let Ok(name) = Name::with_tail(pool.name.as_str(), &format!("list-backups-{}", mint::suffix())) else {
+        return;
+    };
+    let spec = TaskSpec { act: Act::ListBackups, kind: Kind::Pool, uid: pool.uid.0, name: pool.name.clone() };
+    let command = Command::Write { key: uid.to_string(), write: Write::CreateTask { uid, name, spec } };
+    // It is refused while another check of the pool runs.
+    while steps.propose(command.clone()).await.is_err() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    let _ = steps.until(|state| state.task(uid).is_none_or(|task| task.status.phase.is_terminal())).await;
 }
 
 /// Has this cluster's record written, which also brings in the newest ones of the others.

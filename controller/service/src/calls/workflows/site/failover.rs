@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dunlin_model::backup::{Backup, BackupPhase};
-use dunlin_model::recovery_plan::{SiteAction, SiteVm};
+use dunlin_model::recovery_plan::{self, SiteAction, SiteVm};
 use dunlin_model::site_record::Handover;
 use dunlin_model::vm::VmPhase;
 use dunlin_model::{Timestamp, VmId};
@@ -73,7 +73,8 @@ pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Sto
                 }
             };
             match result {
-                Ok(is_on) => taken.extend(is_on.then_some((index, vm))),
+                Ok(true) => taken.push((index, vm)),
+                Ok(false) => rows[index].notes.push("it was off at the other site, and stays off".to_owned()),
                 Err(why) => {
                     rows[index].problem = why;
                     steps.propose(Command::Site(SiteChange::Withdraw { pool, vm })).await?;
@@ -88,7 +89,9 @@ pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Sto
 fn was_on(state: &State, scope: &Scope, vm: VmId) -> bool {
     let response = state.sites_in(scope.pool.metadata.uid).and_then(|sites| sites.response(vm));
     let by_backup = || {
-        state.recovery_point(&scope.pool, vm, scope.at).is_some_and(|(backup, _)| !backup.status.was_off())
+        state
+            .recovery_point(&scope.pool, vm, scope.at)
+            .is_some_and(|(backup, _)| recovery_plan::was_on(backup))
     };
     response.map_or_else(by_backup, |(_, was_on)| was_on)
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use dunlin_model::backup::Backup;
-use dunlin_model::recovery_plan::{SiteAction, SiteVm};
+use dunlin_model::capabilities::HostCapabilities;
+use dunlin_model::project::is_default;
+use dunlin_model::recovery_plan::{SiteAction, SiteVm, was_on};
 use dunlin_model::vm::{DiskFormat, VmPhase};
 use dunlin_model::{Fault, Kind, Name, VmId};
 use dunlin_reconcile::advise::FleetView;
@@ -24,14 +26,25 @@ pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Fau
 }
 
 fn forecast(fleet: &FleetView<'_>, scope: &Scope) -> Vec<SiteVm> {
-    let mut trial = Trial { fleet, state: fleet.state.without_sites() };
+    let mut trial = Trial { fleet, state: fleet.state.for_dry_run() };
     for object in scope.missing_objects(fleet.state) {
         let _ = trial.write(&Ask::Create(object));
     }
     let mut rows: Vec<_> =
         scope.vms.iter().map(|(vm, name)| trial.restore(scope, *vm, SiteVm::new(name.clone()))).collect();
+    trial.state = trial.state.without_sites();
+    trial.set_up_overlays();
+    let mut restored: Vec<_> =
+        rows.iter_mut().zip(&scope.vms).filter(|(row, _)| row.problem.is_empty()).collect();
+    for (row, (vm, _)) in &mut restored {
+        let backup = row.backup.as_ref().and_then(|name| fleet.state.backup_named(name));
+        // One that is off stays off, but should be able to start.
+        if backup.is_some_and(|backup| was_on(backup) || scope.action == SiteAction::Forecast) {
+            row.problem = trial.write(&super::start(*vm)).err().unwrap_or_default();
+        }
+    }
     trial.place();
-    for (row, (vm, _)) in rows.iter_mut().zip(&scope.vms).filter(|(row, _)| row.problem.is_empty()) {
+    for (row, (vm, _)) in restored {
         let Some(vm) = trial.state.vm(*vm) else { continue };
         row.host.clone_from(&vm.status.host_name);
         if vm.status.phase == VmPhase::Pending && row.backup.is_some() {
@@ -65,9 +78,15 @@ impl Trial<'_> {
     fn restore(&mut self, scope: &Scope, vm: VmId, mut row: SiteVm) -> SiteVm {
         let real = self.fleet.state;
         let is_here = real.sites_in(scope.pool.metadata.uid).is_some_and(|sites| sites.has(&scope.pool, vm));
-        if is_here && real.vm(vm).is_some() {
+        if let Some(vm) = real.vm(vm).filter(|_| is_here) {
             row.notes.push("it is at this site".to_owned());
+            if vm.status.phase == VmPhase::Failed {
+                row.problem = super::why_not_up(vm);
+            }
             return row;
+        }
+        if let Some(problem) = real.why_other_pool(&scope.pool, vm) {
+            return SiteVm { problem, ..row };
         }
         let Some((backup, taken)) = real.recovery_point(&scope.pool, vm, scope.at) else {
             return SiteVm { problem: "it has no backup that can be restored".to_owned(), ..row };
@@ -75,12 +94,7 @@ impl Trial<'_> {
         let loss_s = self.fleet.now.millis_since(taken) / 1_000;
         (row.backup, row.loss_s) = (Some(backup.metadata.name.clone()), Some(loss_s));
         let restored = self.write(&Ask::Restore(scope.restore(vm, backup, Purpose::Forecast)));
-        // One that is off stays off, but should be able to start.
-        let starts = !backup.status.was_off() || scope.action == SiteAction::Forecast;
-        row.problem = restored
-            .and_then(|()| if starts { self.write(&super::start(vm)) } else { Ok(()) })
-            .err()
-            .unwrap_or_default();
+        row.problem = restored.err().unwrap_or_default();
         if let Some(vm) = self.state.vm(vm).filter(|_| row.problem.is_empty()) {
             let written = vm.spec.disks.iter().filter(|disk| {
                 vm.status.fills.contains_key(&disk.name) && !self.state.can_fill(&vm.spec, disk)
@@ -93,7 +107,30 @@ impl Trial<'_> {
         }
         row.notes.extend(risks(real, scope, backup, loss_s));
         row.notes.extend(differences(&self.state, real, scope, backup));
+        let project =
+            backup.status.vm_spec.as_ref().map(|spec| &spec.project).filter(|_| real.vm(vm).is_none());
+        if let Some(project) = project.filter(|name| !is_default(name) && real.project_named(name).is_some())
+        {
+            row.notes.push(format!(
+                "it goes to the project {project} that this site has, whose members get access to it"
+            ));
+        }
         row
+    }
+
+    /// Hosts set new overlays up within seconds, and VMs wait for that.
+    fn set_up_overlays(&mut self) {
+        let state = self.state.clone();
+        for host in state.hosts() {
+            let mut capabilities = HostCapabilities::clone(&host.status.capabilities);
+            for overlay in state.networks().filter(|network| network.spec.is_overlay()) {
+                capabilities.managed_networks.entry(overlay.metadata.name.clone()).or_default();
+            }
+            if capabilities != *host.status.capabilities {
+                let (session, host) = (host.status.session, host.metadata.uid);
+                let _ = self.apply(&Command::SetCapabilities { host, session, capabilities });
+            }
+        }
     }
 
     /// Repeats, since a VM that must be together with another may have a place once that one is bound.
@@ -158,7 +195,7 @@ fn risks(state: &State, scope: &Scope, backup: &Backup, loss_s: u64) -> Vec<Stri
     let damaged =
         backup.status.vm.into_iter().flat_map(|vm| state.backups_of(vm)).find(|other| is_newer_damage(other));
     risks.extend(damaged.map(|damaged| format!("its newer backup {} is damaged", damaged.metadata.name)));
-    if backup.status.was_off() {
+    if !was_on(backup) {
         risks.push("it was off at its backup, so a failover leaves it off".to_owned());
     }
     risks

@@ -58,7 +58,7 @@ impl Scope {
         let mut vms: Vec<(VmId, Name)> = match plan {
             Some(_) if sites.owner().is_none() => {
                 return Err(refusal(format!(
-                    "the cluster that owns pool {name} has written no list of its VMs there: run `dunlin pool set POOL --failover on` in that cluster, and wait a moment"
+                    "the cluster that owns pool {name} has written no list of its VMs there: run `dunlin pool set POOL --failover on` in that cluster; `dunlin doctor` says if this site cannot read the pool"
                 )));
             }
             Some(plan) => {
