@@ -82,7 +82,7 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
 
     /// Returns once another probe would find something else than the last one. For most drivers that is never.
     async fn until_probe_is_outdated(&self) {
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Whether the hypervisor answers, now and whenever that changes. A driver that needs no daemon is always `Here`.

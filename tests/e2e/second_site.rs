@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use dunlin_model::vm::{Power, VmPhase};
 use dunlin_tests::fleet::BOOT_LIMIT;
+use dunlin_tests::process::Process;
 use dunlin_tests::{Fleet, FleetOptions, eventually};
 
 use super::snapshot::{last, later};
@@ -65,7 +66,7 @@ fn lose_first_site(main: &Fleet, spare: &Fleet, boot: u32) -> anyhow::Result<()>
     prints(spare, "site forecast all", &backup)?;
     later(main, last(main)? + TICKS_PER_S)?;
     let (vm, written) = (main.vm("web")?, last(main)?);
-    main.processes(&[]).iter().try_for_each(|process| process.kill())?;
+    main.processes(&[]).iter().try_for_each(Process::kill)?;
 
     let forecast = spare.json(&["site", "forecast", "all"])?;
     let loss_s = forecast["vms"][0]["loss_s"].as_u64().with_context(|| forecast.to_string())?;

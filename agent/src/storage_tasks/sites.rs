@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use dunlin_model::site_record::{Claim, SiteRecord, SitesSeen};
-use dunlin_model::{ClusterId, Name, VmId};
+use dunlin_model::{ClusterId, Name, Shared, VmId};
 use dunlin_storage::backups::{BackupError, Progress, Store, in_background};
 use dunlin_storage::limits::under_way::UnderWay;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ pub(crate) async fn run(host: Arc<Host>) {
                 exchange(
                     &host_of_task,
                     pool,
-                    Exchange { cluster, own: own.map(|own| own.into_inner()), reads_clock },
+                    Exchange { cluster, own: own.map(Shared::into_inner), reads_clock },
                     last,
                 )
                 .await;

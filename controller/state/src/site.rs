@@ -27,7 +27,7 @@ pub(crate) fn change(draft: &mut Draft, change: &SiteChange) -> Result<(), Rejec
         SiteChange::Request { pool, task, vms, is_forced } => request(draft, *pool, *task, vms, *is_forced),
         SiteChange::Take { pool, vm } => take(draft, *pool, *vm),
         SiteChange::Withdraw { pool, vm } => edit(draft, *pool, |own| {
-            own.claims.get_mut(vm).into_iter().for_each(|claim| claim.request = None)
+            own.claims.get_mut(vm).into_iter().for_each(|claim| claim.request = None);
         }),
         SiteChange::Respond { pool, vm, epoch, outcome } => {
             respond(draft, *pool, *vm, *epoch, outcome.as_ref())

@@ -57,7 +57,7 @@ pub(super) async fn until_outdated(site: &Site) {
             }
         }
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 async fn last_kvm_probe(site: &Site) -> &watch::Sender<AccelProbe> {

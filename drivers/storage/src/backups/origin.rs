@@ -14,10 +14,12 @@ use uuid::Uuid;
 use super::piece::PIECE_BYTES;
 use super::{BackupError, Like, RandomAccess, Store};
 
+/// Returns the present settings of a pool.
+type OrderOf = Box<dyn Fn(&Name) -> Option<PoolOrder> + Send + Sync>;
+
 /// It opens the backup at the first request, and again whenever the settings of the pool change.
 pub(crate) struct BackupOrigin {
-    /// The present settings of a pool.
-    pub(crate) order_of: Box<dyn Fn(&Name) -> Option<PoolOrder> + Send + Sync>,
+    pub(crate) order_of: OrderOf,
     pub(crate) place: BackupPlace,
     pub(crate) disk: Name,
     pub(crate) hold: Option<Uuid>,

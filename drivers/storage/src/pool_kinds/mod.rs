@@ -116,7 +116,7 @@ impl Verbs {
             match crate::durable::on_own_thread(release).await {
                 Ok(Ok(())) => seen.discarded.clone_from(&order.discard),
                 failed => {
-                    tracing::warn!(?failed, "could not remove holds or backups from a pool that sites share")
+                    tracing::warn!(?failed, "could not remove holds or backups from a pool that sites share");
                 }
             }
         }

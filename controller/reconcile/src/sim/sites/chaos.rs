@@ -50,9 +50,8 @@ impl Pair {
                 }
             }
             26..=125 => {
-                if !self.write(at, Write::SetPower { uid, power: Power::Running }) && is_claimed {
-                    *self.cases.entry("start refused").or_default() += 1;
-                }
+                let is_refused = !self.write(at, Write::SetPower { uid, power: Power::Running });
+                self.cases.extend((is_refused && is_claimed).then_some(("start refused", 1)));
             }
             126..=135 => drop(self.write(at, Write::SetPower { uid, power: Power::Stopped })),
             136..=138 => drop(self.write(at, Write::SetPower { uid, power: Power::Paused })),

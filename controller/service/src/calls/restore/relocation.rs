@@ -85,11 +85,11 @@ impl Relocation {
                 spec.ha.iter_mut().for_each(|ha| ha.after.clear());
             }
             Purpose::Drill(..) => {
-                (spec.ha, spec.devices, spec.protected, spec.autostart, spec.uuid) = Default::default()
+                (spec.ha, spec.devices, spec.protected, spec.autostart, spec.uuid) = Default::default();
             }
         }
         spec.ha.iter_mut().for_each(|ha| {
-            ha.lease_pool = ha.lease_pool.take().map(|pool| self.pools.get(&pool).cloned().unwrap_or(pool))
+            ha.lease_pool = ha.lease_pool.take().map(|pool| self.pools.get(&pool).cloned().unwrap_or(pool));
         });
         Ok(spec)
     }

@@ -179,7 +179,7 @@ async fn await_starts(
                         || vm.spec.power == Power::Stopped
                         || last_news.elapsed() > START_LIMIT =>
                 {
-                    row.problem = why_not_up(vm)
+                    row.problem = why_not_up(vm);
                 }
                 Some(_) => return true,
                 None => "it was deleted".clone_into(&mut row.problem),
