@@ -101,7 +101,8 @@ pub fn is_news(state: &State, sent: &DesiredSet, new: &DesiredSet) -> bool {
         || sent.images != new.images
         || sent.pools != new.pools
         || sent.volumes != new.volumes
-        || sent.backups != new.backups
+        // A spec names a backup long after its disk was made. The host need not hear that such a backup is gone.
+        || new.backups.iter().any(|(name, place)| sent.backups.get(name) != Some(place))
         || sent.catalogs != new.catalogs
         || sent.functions != new.functions
         || sent.lease != new.lease

@@ -246,13 +246,12 @@ fn simulate(seeds: Range<u64>, planted: Option<Planted>, wanted: &[&str]) {
     assert!(missed.is_empty(), "never occurred: {missed:?}");
 }
 
-const COMMON_CASES: [&str; 9] = [
+const COMMON_CASES: [&str; 8] = [
     "planned failover",
     "planned failback",
     "forced failover",
     "forced failback",
     "taken without a response",
-    "runs twice",
     "returns to a claim",
     "cancelled",
     "start refused",
@@ -266,7 +265,8 @@ fn no_vm_runs_at_both_sites_unless_one_was_cut_off_and_forced() {
 mod long {
     use super::*;
 
-    const RARE_CASES: [&str; 8] = [
+    const RARE_CASES: [&str; 9] = [
+        "runs twice",
         "ordered twice",
         "requested by both",
         "handover refused",

@@ -174,3 +174,13 @@ fn a_vm_that_has_never_run_at_the_second_site_comes_back() {
     assert!(!pair.write(0, delete), "it is all that the second site has");
     pair.take_over(0, SiteAction::Planned);
 }
+
+#[test]
+fn a_vm_runs_twice_until_the_site_that_was_cut_off_reaches_the_pool() {
+    let mut pair = Pair::protected();
+    pair.sites[0].link = Link::Down;
+    pair.take_over(1, SiteAction::Forced);
+    pair.until("it runs twice", |sites| sites.iter().all(|site| site.runs(vm())));
+    pair.sites[0].link = Link::Up;
+    pair.until("it runs once", |[first, second]| !first.runs(vm()) && second.runs(vm()));
+}
