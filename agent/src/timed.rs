@@ -151,7 +151,7 @@ verbs! {
     display(vm: VmId) -> Box<dyn Duplex>;
     move_disk(vm: VmId, from: PathBuf, to: LaunchDisk, max_mib_s: u64) -> ();
     hold_for_disk(vm: VmId) -> ();
-    fill_disk(vm: VmId, disk: dunlin_model::Name, origin: dunlin_drivers::hypervisor::SharedOrigin, max_mib_s: u64) -> dunlin_model::vm::fill::FillProgress;
+    fill_disk(vm: VmId, disk: dunlin_model::Name, origin: Option<dunlin_drivers::hypervisor::SharedOrigin>, max_mib_s: u64) -> dunlin_model::vm::fill::FillProgress;
     switch_disk(vm: VmId) -> ();
     end_disk_move(vm: VmId) -> ();
     adopt_incarnation(vm: VmId, incarnation: Incarnation) -> ();

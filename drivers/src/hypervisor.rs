@@ -243,11 +243,12 @@ pub trait Hypervisor: Sync + std::marker::Send + std::fmt::Debug {
 
     /// Has a disk filled from its origin, at up to `max_mib_s` unless that is 0, and returns how far it is. Call it until that is 100 %,
     /// which means that the data are durable and the disk needs no origin any more. A disk that never had one is at 100 %.
+    /// `origin` is None if it is not known, as for a disk whose backup was deleted long after the restore.
     async fn fill_disk(
         &self,
         vm: VmId,
         disk: Name,
-        origin: SharedOrigin,
+        origin: Option<SharedOrigin>,
         max_mib_s: u64,
     ) -> DriverResult<FillProgress> {
         let _ = (vm, disk, origin, max_mib_s);

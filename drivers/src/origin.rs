@@ -17,6 +17,11 @@ pub trait Origin: std::fmt::Debug + Send + Sync {
 
     /// The parts that may have data. The rest has only zeros.
     fn data(&self) -> io::Result<Vec<Range<u64>>>;
+
+    /// Does it return zeros for data that it has lost?
+    fn skips_damage(&self) -> bool {
+        false
+    }
 }
 
 /// An origin that several tasks read.

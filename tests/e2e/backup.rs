@@ -155,7 +155,7 @@ fn has_labels(fleet: &Fleet, vm: &str, expected: &[(&str, &str)]) -> anyhow::Res
     Ok(())
 }
 
-fn pieces(share: &Path) -> anyhow::Result<Vec<PathBuf>> {
+pub(crate) fn pieces(share: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut pieces = Vec::new();
     for folder in std::fs::read_dir(share.join("backups/pieces"))? {
         let files = std::fs::read_dir(folder?.path())?;

@@ -72,7 +72,7 @@ fn real_qemu_the_copy_outlasts_the_agent_the_guest_and_the_origin() -> anyhow::R
     })?;
     console::ask(&fleet, "web", "sh dd if=/dev/vda of=/dev/null bs=1M skip=120", "heard ", FILL_LIMIT)?;
     fleet.wait_phase("web", VmPhase::Paused, FILL_LIMIT)?;
-    ensure!(fleet.run(&["doctor"])?.stdout.contains("cannot read"), "doctor does not mention it");
+    ensure!(fleet.run(&["doctor"])?.stdout.contains("cannot be filled"), "doctor does not mention it");
     std::fs::rename(&away, &share)?;
     await_vm(&fleet, "it runs, and is complete", |vm| {
         vm.status.fills.is_empty() && vm.status.phase == VmPhase::Running
@@ -141,6 +141,67 @@ mod long {
     }
 
     #[test]
+    fn real_qemu_damage_is_reported_and_skipped_on_request() -> anyhow::Result<()> {
+        let (fleet, share, written, backup) = backed_up("empty=128,format=qcow2")?;
+        fleet.line("vm delete web --wait")?;
+        fleet.line("vm restore web --backup latest --instant --bandwidth-mib-s 1 --start --wait")?;
+        fleet.ticks_in_boot("web", 2)?;
+        for piece in crate::backup::pieces(&share)?.iter().step_by(8) {
+            std::fs::write(piece, "damaged")?;
+        }
+        fleet.line("vm limit-fill web 0")?;
+        eventually("the backup is marked", FILL_LIMIT, || {
+            let found = fleet.json(&["get", "backup", &backup]).map_err(|e| e.to_string())?;
+            if found["status"]["phase"] == "Damaged" { Ok(()) } else { Err(found.to_string()) }
+        })?;
+
+        let away = fleet.scratch().join("away");
+        std::fs::rename(&share, &away)?;
+        fleet.line("vm skip-damage web")?;
+        console::ask(&fleet, "web", "sh dd if=/dev/vda of=/dev/null bs=1M skip=34", "heard ", FILL_LIMIT)?;
+        fleet.wait_phase("web", VmPhase::Paused, FILL_LIMIT)?;
+        std::fs::rename(&away, &share)?;
+        await_vm(&fleet, "it runs, and is complete", |vm| {
+            vm.status.fills.is_empty() && vm.status.phase == VmPhase::Running
+        })?;
+        ensure!(checksum(&fleet)? != written, "nothing was damaged");
+        let sums = "for n in $(seq 34 127); do dd if=/dev/vda bs=512 skip=$((n*2048)) count=1 2>/dev/null | md5sum; done";
+        let line = console::ask(
+            &fleet,
+            "web",
+            &format!("sh echo $({sums} | sort -u | wc -l) DIFFERENT | tr A-Z a-z"),
+            " different",
+            FILL_LIMIT,
+        )?;
+        let kinds: u64 = line.split_whitespace().rev().nth(1).unwrap_or_default().parse()?;
+        ensure!(kinds > 78, "only {kinds} of 94 chunks have data");
+        back_up(&fleet).map(drop)
+    }
+
+    #[test]
+    fn real_qemu_an_incomplete_disk_is_recovered_from_its_pool() -> anyhow::Result<()> {
+        let (lost, share, written, _) = backed_up("empty=128,format=qcow2,pool=disks")?;
+        lost.line("vm restore web --backup latest --as copy --instant --bandwidth-mib-s 1 --start --wait")?;
+        lost.ticks_in_boot("copy", 2)?;
+        let disks =
+            lost.json(&["pool", "show", "disks"])?["spec"]["path"].as_str().unwrap_or_default().to_owned();
+        lost.processes(&[]).iter().try_for_each(dunlin_tests::process::Process::kill)?;
+
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        fleet.line(&format!("pool create nas --path {} --adopt --wait", share.display()))?;
+        fleet.line("pool verify nas --quick --wait")?;
+        fleet.line(&format!("pool create disks --path {disks} --adopt --wait"))?;
+        fleet.line("pool recover disks --vm copy --wait")?;
+        fleet.line("vm rename copy web")?;
+        fleet.line("vm start web --wait")?;
+        fleet.ticks_in_boot("web", 3)?;
+        await_vm(&fleet, "it is complete", |vm| vm.status.fills.is_empty())?;
+        ensure!(checksum(&fleet)? == written, "the disk has other data");
+        Ok(())
+    }
+
+    #[test]
     fn real_qemu_the_earlier_disk_is_not_kept_open() -> anyhow::Result<()> {
         let (fleet, _, written, _) = backed_up("empty=128,format=qcow2,pool=disks")?;
         fleet.line("vm destroy web --wait")?;
@@ -166,6 +227,13 @@ mod long {
         fleet.line("vm restore web --backup latest --start --wait")?;
         ensure!(fleet.vm("web")?.status.fills.len() == 1);
         is_refused(&fleet, "vm migrate web", "kept disk vda is not completely copied")?;
+        for change in ["empty=128,ro", "empty=256"] {
+            is_refused(
+                &fleet,
+                &format!("vm set web --add-disk name=vda,format=qcow2,{change}"),
+                "attach it writable",
+            )?;
+        }
         fleet.line("vm discard-disk web vda --wait")?;
         await_vm(&fleet, "it needs no backup", |vm| vm.status.fills.is_empty())
     }

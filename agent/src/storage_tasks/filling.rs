@@ -30,18 +30,7 @@ pub(crate) async fn run(host: Arc<Host>) {
 
 async fn step(host: &Host, of: &Unfilled) {
     let Some(driver) = host.drivers.get(&of.driver) else { return };
-    let Ok(origin) = host.volumes.origin(&host.pools, of.vm, &of.fill) else {
-        // The backup of a disk that was restored long ago may be deleted.
-        if host
-            .vms
-            .look(of.vm)
-            .and_then(|look| look.desired)
-            .is_some_and(|desired| !desired.fills.contains_key(&of.disk))
-        {
-            host.vms.note_fill(of, FillProgress::DONE);
-        }
-        return;
-    };
+    let origin = host.volumes.origin(&host.pools, of.vm, &of.fill).ok();
     match driver.fill_disk(of.vm, of.disk.clone(), origin, of.fill.bandwidth_mib_s).await {
         Ok(progress) => host.vms.note_fill(of, progress),
         Err(DriverError { kind: DriverErrorKind::Refused, message: problem, .. }) => {

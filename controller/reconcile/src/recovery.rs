@@ -1,8 +1,8 @@
 //! Recovery from storage pools: decides which finds of a host are written to the log.
 
-use dunlin_model::Kind;
-use dunlin_model::recovery::{PoolFind, PoolFinds};
+use dunlin_model::recovery::{PoolFind, PoolFinds, UnknownFind};
 use dunlin_model::task::{Act, Task};
+use dunlin_model::{Kind, Level};
 use dunlin_state::State;
 use uuid::Uuid;
 
@@ -14,7 +14,22 @@ pub(super) fn up_to(task: &Task) -> Option<Uuid> {
 /// The finds without those that nobody asked for, or that the cluster knows: a pool may be full of them.
 pub(super) fn news(state: &State, act: &Act, finds: &PoolFinds) -> PoolFinds {
     let is_news = |find: &&PoolFind| is_wanted(act, find) && !is_known(state, find);
-    PoolFinds { finds: finds.finds.iter().filter(is_news).cloned().collect(), ..*finds }
+    let news = finds.finds.iter().filter(is_news).map(|find| readable(find, state.level()));
+    PoolFinds { finds: news.collect(), ..*finds }
+}
+
+fn readable(find: &PoolFind, level: Level) -> PoolFind {
+    match find {
+        PoolFind::Vm(found) if level < Level::SITES && !found.vm.fills.is_empty() => {
+            let why = format!(
+                "VM {} was being filled from a backup, which needs feature level {}",
+                found.vm.name,
+                Level::SITES
+            );
+            PoolFind::Unknown(UnknownFind { uid: find.uid(), why })
+        }
+        _ => find.clone(),
+    }
 }
 
 fn is_wanted(act: &Act, find: &PoolFind) -> bool {

@@ -77,6 +77,7 @@ pub(crate) fn create(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpe
         | Act::Selftest(_)
         | Act::Site(_)
         | Act::LimitFill { .. }
+        | Act::SkipDamage
         | Act::CopyVolume(_) => {
             let problem = format!("{} cannot be started as a task", spec.act.as_str());
             let allowed = "create the backup, or create or delete the snapshot";

@@ -233,8 +233,9 @@ fn create_task(draft: &mut Draft, uid: TaskId, name: &Name, spec: &TaskSpec) -> 
         Act::RemoveLeftovers { uids } => pool_leftovers::remove(draft, uid, name, spec, uids),
         Act::AdoptPool | Act::ForgetPool { .. } => pool_ownership::change(draft, uid, name, spec),
         Act::LimitFill { bandwidth_mib_s } => {
-            crate::fill_limit::set(draft, (uid, name), spec, *bandwidth_mib_s)
+            crate::fill_tasks::limit(draft, (uid, name), spec, *bandwidth_mib_s)
         }
+        Act::SkipDamage => crate::fill_tasks::skip_damage(draft, (uid, name), spec),
         _ => act::create(draft, uid, name, spec),
     }
 }

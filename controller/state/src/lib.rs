@@ -27,7 +27,7 @@ mod devices;
 mod disk_move;
 mod disks;
 mod draft;
-mod fill_limit;
+mod fill_tasks;
 mod ha;
 pub mod holders;
 mod host;

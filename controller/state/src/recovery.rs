@@ -199,7 +199,8 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
     let mut vm = draft.take::<Vm>(*uid)?;
     let without_ports = Vm { status: VmStatus::default(), ..vm.clone() };
     let taken = claims::preempted(draft.state, &without_ports, vm.status.ports.iter().flat_map(claims::of));
-    let lacks = missing.into_iter().chain(repairs).chain(lost_firmware(found)).chain(taken).collect();
+    let mut lacks: Vec<_> =
+        missing.into_iter().chain(repairs).chain(lost_firmware(found)).chain(taken).collect();
     let pooled = vm.spec.disks.iter().filter(|disk| disk.pool.is_some());
     // If one of these is gone when the VM starts, no empty disk takes its place.
     vm.status.restored_disks = pooled.map(|disk| disk.name.clone()).collect();
@@ -209,6 +210,7 @@ fn add_vm(draft: &mut Draft<'_>, asked: Asked<'_>, found: &FoundVm) -> Result<Ve
             draft.state.pool_named(&kept.pool).is_some() && !kept::names(&vm.spec.disks, name)
         });
     }
+    lacks.extend(vm::fill::recover(draft, &mut vm, &found.vm.fills));
     draft.put(vm);
     project_identity::assign_backups_of(draft, *uid);
     let vm = FoundObject { name: name.to_string(), lacks, ..listed::vm(found) };

@@ -40,6 +40,10 @@ impl OriginServer {
         Self { origin, threads: Arc::new(Semaphore::new(READS_MAX)), problem: watch::Sender::default() }
     }
 
+    pub(crate) fn skips_damage(&self) -> bool {
+        self.origin.skips_damage()
+    }
+
     pub(crate) fn problem(&self) -> String {
         self.problem.borrow().clone()
     }

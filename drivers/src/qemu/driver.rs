@@ -264,7 +264,7 @@ impl Hypervisor for Qemu {
         &self,
         vm: VmId,
         disk: dunlin_model::Name,
-        origin: crate::hypervisor::SharedOrigin,
+        origin: Option<crate::hypervisor::SharedOrigin>,
         max_mib_s: u64,
     ) -> DriverResult<dunlin_model::vm::fill::FillProgress> {
         match self.ask(vm, Verb::Fill(disk, origin, max_mib_s), VERB_DEADLINE).await? {

@@ -16,10 +16,11 @@ impl Owner {
     pub(super) async fn fill(
         &mut self,
         disk: &Name,
-        origin: SharedOrigin,
+        origin: Option<SharedOrigin>,
         max_mib_s: u64,
     ) -> Result<FillProgress, Fault> {
-        let node = self.node_of(disk)?;
+        // A kept disk that has come back gets its device at the next start.
+        let node = self.node_of(disk).map_err(|unknown| Fault::NotYet(unknown.to_string()))?;
         if !self.record.filling.contains(disk) {
             return Ok(FillProgress::DONE);
         }
@@ -36,6 +37,8 @@ impl Owner {
             self.origins.end(disk);
             return Ok(FillProgress::DONE);
         }
+        let unknown = || Fault::Refused("the cluster does not know that backup; verify its pool".to_owned());
+        let origin = origin.ok_or_else(unknown)?;
         self.origins.serve(&folder, disk, origin).map_err(failed("cannot listen in", &folder.path))?;
         let (jobs, speed) = (self.qmp.run("query-block-jobs", json!({})).await?, max_mib_s << 20);
         let job = find(&jobs, "device", &id);

@@ -11,6 +11,7 @@ use crate::origin::Origin;
 
 /// Clusters have 1 MiB, like the chunks of a backup. That makes 8 MiB of tables for each TiB of data.
 const CLUSTER_BITS: u32 = 20;
+/// The same in bytes.
 pub(super) const CLUSTER_BYTES: u64 = 1 << CLUSTER_BITS;
 /// Size of an entry in a table.
 const ENTRY_BYTES: u64 = 8;

@@ -49,14 +49,14 @@ pub(super) async fn write_map(folder: &SharedFolder, disk: &Name, origin: Shared
 }
 
 impl Origins {
-    /// Starts the server of a disk, unless it runs.
+    /// Starts the server of a disk, unless one runs that treats damage alike.
     pub(super) fn serve(
         &mut self,
         folder: &SharedFolder,
         disk: &Name,
         origin: SharedOrigin,
     ) -> io::Result<()> {
-        if self.0.contains_key(disk) {
+        if self.0.get(disk).is_some_and(|(server, _)| server.skips_damage() == origin.skips_damage()) {
             return Ok(());
         }
         let (listener, server) = (folder.listen(&socket(disk))?, Arc::new(OriginServer::new(origin)));

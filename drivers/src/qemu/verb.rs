@@ -61,7 +61,7 @@ pub(super) enum Verb {
     /// The last value is the maximum speed, MiB/s; 0 is no limit.
     MoveDisk(PathBuf, Box<LaunchDisk>, u64),
     /// The same limit.
-    Fill(Name, SharedOrigin, u64),
+    Fill(Name, Option<SharedOrigin>, u64),
     HoldForDisk,
     SwitchDisk,
     EndDiskMove,

@@ -157,6 +157,14 @@ impl Pools {
         self.open_store(pool, Store::open_for_writing)
     }
 
+    /// The store of a pool that another cluster has adopted, only to read the claims of sites. Does no I/O.
+    pub fn adopted_store(&self, pool: &Name) -> Option<Store> {
+        let is_foreign =
+            self.seen.borrow().get(pool)?.problem.contains(crate::pool_kinds::directory::marker::FOREIGN);
+        let order = self.orders.borrow().by_name.get(pool).filter(|_| is_foreign)?.clone();
+        Store::open(&order).ok()
+    }
+
     fn open_store(
         &self,
         pool: &Name,

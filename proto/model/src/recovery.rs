@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::image::ImageSpec;
 use crate::project::ProjectIdentity;
 use crate::template::TemplateSpec;
+use crate::vm::fill::Fill;
 use crate::vm::{KeptPoolDisk, VmSpec};
 use crate::volume::VolumeSpec;
 use crate::{ImageId, Kind, Labels, Name, Shared, TemplateId, VmId, VolumeId};
@@ -38,6 +39,9 @@ pub struct VmRecord {
     /// Its removed disks that are still in storage pools. A host reports those that it has found.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_in_pools: BTreeMap<Name, KeptPoolDisk>,
+    /// Its disks that are incomplete without their backups.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fills: BTreeMap<Name, Fill>,
 }
 
 /// The record of a volume, which is stored beside its file.

@@ -188,6 +188,8 @@ pub enum Act {
         /// Maximum speed for each disk, MiB/s; 0 for no limit.
         bandwidth_mib_s: u64,
     },
+    /// Lets the disks of a VM be filled with zeros where their backups are damaged.
+    SkipDamage,
 }
 
 impl Act {
@@ -233,6 +235,7 @@ impl Act {
             Self::Site(_) => "site",
             Self::ListBackups => "list-backups",
             Self::LimitFill { .. } => "limit-fill",
+            Self::SkipDamage => "skip-damage",
         }
     }
 
@@ -253,7 +256,7 @@ impl Act {
             Self::MoveImages { .. } => Level::IMAGE_MOVES,
             Self::AdoptVolume(_) => Level::ADOPTED_VOLUMES,
             Self::Selftest(_) => Level::SELFTEST,
-            Self::Site(_) | Self::ListBackups | Self::LimitFill { .. } => Level::SITES,
+            Self::Site(_) | Self::ListBackups | Self::LimitFill { .. } | Self::SkipDamage => Level::SITES,
             Self::AdoptPool | Self::ForgetPool { .. } => Level::POOL_OWNERSHIP,
             Self::MoveDisk { .. } | Self::DrainPool { .. } => Level::DISK_MOVES,
             Self::Recover { .. } => Level::POOL_RECORDS,

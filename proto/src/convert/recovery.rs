@@ -12,7 +12,7 @@ records!(FoundObject { kind, name, uid, size_mib, lacks, problem, project });
 
 records!(RecoverOrder { pool, after });
 
-records!(VmRecord { uid, name, labels, spec, project_identity, volumes, kept_in_pools });
+records!(VmRecord { uid, name, labels, spec, project_identity, volumes, kept_in_pools, fills });
 
 records!(VolumeRecord { uid, name, labels, spec, project_identity });
 

@@ -25,7 +25,7 @@ mod fill {
 
     use super::{Invalid, Wire, missing, read, v1};
 
-    records!(Fill { from, bandwidth_mib_s, like, hold, progress });
+    records!(Fill { from, bandwidth_mib_s, like, hold, progress, skips_damage });
     records!([default] FillProgress { percent, problem });
 }
 

@@ -44,6 +44,7 @@ oneofs!(Act in act {
     Site "site" (request),
     ListBackups "list_backups",
     LimitFill "limit_fill" { bandwidth_mib_s } as LimitFill,
+    SkipDamage "skip_damage",
 });
 
 records!([default] TaskStatus {

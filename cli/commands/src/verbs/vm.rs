@@ -115,6 +115,11 @@ pub enum VmVerb {
         /// Limit for each disk, MiB/s; 0 for no limit
         mib_s: u64,
     },
+    /// Let an instant restore finish with zeros where its backup is damaged; that data is lost
+    SkipDamage {
+        /// Name of the VM
+        name: String,
+    },
     /// Add Microsoft's secure boot keys of 2023 to those of a VM, at its next start
     #[command(alias = "enroll-keys")]
     EnrolKeys {
@@ -296,6 +301,7 @@ pub async fn run(session: &Session, verb: VmVerb) -> Result<(), Failure> {
         }
         VmVerb::Save(vms) => act(session, &vms.find(session, has_memory).await?, &Act::Save, SAVED).await,
         VmVerb::LimitFill { name, mib_s } => backup::limit_fill(session, &name, mib_s).await,
+        VmVerb::SkipDamage { name } => backup::change_fills(session, &name, Act::SkipDamage).await,
         VmVerb::EnrolKeys { name } => next_start::enrol_keys(session, &name).await,
         VmVerb::ResetFirmware(args) => next_start::reset_firmware(session, &args).await,
         VmVerb::Set(args) => set::run(session, &args).await,

@@ -2,10 +2,10 @@
 
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Vm, VmSpec};
-use dunlin_model::{ErrorCode, Kind, VmId};
+use dunlin_model::{ErrorCode, Kind, Name, VmId};
 
 use crate::command::Write;
-use crate::{Rejected, State};
+use crate::{Rejected, State, usage};
 
 impl State {
     /// Can the VM start before this disk is written?
@@ -21,19 +21,33 @@ impl State {
     /// Why the disks of a VM can be neither read nor moved, if one of them is incomplete.
     #[must_use]
     pub fn why_filling(vm: &Vm) -> Option<String> {
-        let (disk, fill) = vm.spec.disks.iter().find_map(|disk| vm.status.fills.get_key_value(&disk.name))?;
-        let remedy = if vm.status.host.is_some() { "wait for that" } else { "that goes on when the VM runs" };
-        Some(format!(
-            "disk {disk} is still being copied from backup {} ({} %); {remedy}",
-            fill.from.name, fill.progress.percent
-        ))
+        vm.spec.disks.iter().find_map(|disk| why_incomplete(vm, &disk.name))
     }
 }
 
-pub(crate) fn refuse_reading(vm: &Vm) -> Result<(), Rejected> {
-    State::why_filling(vm).map_or(Ok(()), |why| {
+fn why_incomplete(vm: &Vm, disk: &Name) -> Option<String> {
+    let fill = vm.status.fills.get(disk)?;
+    let remedy = match vm.status.host {
+        _ if !super::kept::names(&vm.spec.disks, disk) => {
+            "attach it writable, in its present size, until that is done"
+        }
+        Some(_) => "wait for that",
+        None => "that goes on when the VM runs",
+    };
+    Some(format!(
+        "disk {disk} is still being copied from backup {} ({} %); {remedy}",
+        fill.from.name, fill.progress.percent
+    ))
+}
+
+fn refuse_if(vm: &Vm, why: Option<String>) -> Result<(), Rejected> {
+    why.map_or(Ok(()), |why| {
         Err(Rejected::new(ErrorCode::WrongState, format!("VM {}: {why}", vm.metadata.name)))
     })
+}
+
+pub(crate) fn refuse_reading(vm: &Vm) -> Result<(), Rejected> {
+    refuse_if(vm, State::why_filling(vm))
 }
 
 /// A kept disk stays on its host and is set aside there, where nothing could complete it.
@@ -62,7 +76,8 @@ pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
                 | Act::Reboot { .. }
                 | Act::Reset
                 | Act::DiscardDisk { .. }
-                | Act::LimitFill { .. } => return Ok(()),
+                | Act::LimitFill { .. }
+                | Act::SkipDamage => return Ok(()),
                 _ => VmId(spec.uid),
             }
         }
@@ -71,19 +86,22 @@ pub(crate) fn refuse(state: &State, write: &Write) -> Result<(), Rejected> {
     state.vm(vm).map_or(Ok(()), refuse_reading)
 }
 
-/// Refuses a spec in which an incomplete disk grows or becomes read-only, or is taken from a guest that has it.
-pub(crate) fn refuse_change(vm: &Vm, spec: &VmSpec) -> Result<(), Rejected> {
-    let is_changed = |disk: &Disk| {
-        let differs = |other: &Disk| {
-            other.name == disk.name && (other.size_mib, other.read_only) != (disk.size_mib, disk.read_only)
+/// Refuses a spec in which an incomplete disk, attached or kept, grows or becomes read-only, or is taken from a guest that has it.
+pub(crate) fn refuse_change(state: &State, vm: &Vm, spec: &VmSpec) -> Result<(), Rejected> {
+    let is_changed = |name: &&Name| {
+        let had = vm.spec.disks.iter().find(|disk| disk.name == **name);
+        let kept_mib = vm.status.kept_disks.get(*name).map(|kept| kept.size_mib);
+        let kept_mib = kept_mib.or_else(|| vm.status.kept_in_pools.get(*name).map(|kept| kept.size_mib));
+        let differs = |new: &Disk| match had {
+            Some(had) => (new.size_mib, new.read_only) != (had.size_mib, had.read_only),
+            None => new.read_only || kept_mib.is_some_and(|kept_mib| usage::disk_mib(state, new) > kept_mib),
         };
-        let is_unplugged = vm.status.host.is_some() && !super::kept::names(&spec.disks, &disk.name);
-        is_unplugged || spec.disks.iter().chain(spec.next.iter().flat_map(|next| &next.disks)).any(differs)
+        let is_unplugged =
+            had.is_some() && vm.status.host.is_some() && !super::kept::names(&spec.disks, name);
+        let all = spec.disks.iter().chain(spec.next.iter().flat_map(|next| &next.disks));
+        is_unplugged || all.filter(|new| new.name == **name).any(differs)
     };
-    match vm.spec.disks.iter().any(|disk| vm.status.fills.contains_key(&disk.name) && is_changed(disk)) {
-        true => refuse_reading(vm),
-        false => Ok(()),
-    }
+    refuse_if(vm, vm.status.fills.keys().find(is_changed).and_then(|disk| why_incomplete(vm, disk)))
 }
 
 /// Forgets disks that the VM no longer has. One that it keeps needs its backup, in case it comes back.

@@ -126,6 +126,16 @@ fn a_vm_comes_back_with_its_disks() {
     assert!(data.status.made, "no empty one takes its place");
 }
 
+#[test]
+fn an_incomplete_disk_keeps_its_backup() {
+    let (mut fleet, mut found) = (fleet(), vm("web"));
+    let fill = json!({"from": {"name": "monday", "disk": "vda"}});
+    found["vm"]["vm"]["fills"] = json!({"vda": fill, "gone": fill});
+    let told = recover(&mut fleet, |_| {}, &json!([found]));
+    assert!(told[0].lacks.contains(&"backup monday, which it needs to start".to_owned()), "{told:?}");
+    assert_eq!(Vec::from_iter(fleet.state.vm(vm_id(1)).unwrap().status.fills.keys()), [&name("vda")]);
+}
+
 /// Only the existing files count, whatever they were made from: nothing depends on an image of the lost cluster, or on a
 /// file that was uploaded there.
 #[test]

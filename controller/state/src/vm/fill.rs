@@ -1,6 +1,6 @@
 //! Begins and ends the filling of disks from their backups, and the holds that keep those.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::backup::Backup;
 use dunlin_model::event::EventLevel;
@@ -29,6 +29,23 @@ pub(super) fn begin(
     Ok(())
 }
 
+/// Goes on with the fills of a VM that was found in a pool. Returns the backups that it needs and this cluster does not know.
+pub(crate) fn recover(draft: &mut Draft, vm: &mut Vm, fills: &BTreeMap<Name, Fill>) -> BTreeSet<String> {
+    vm.status.fills.clone_from(fills);
+    crate::disks::filling::follow(vm);
+    let mut unknown = BTreeSet::new();
+    for fill in vm.status.fills.values() {
+        let backup = draft.state.backup_of(vm, &fill.from);
+        let pool = backup.and_then(|backup| draft.state.pool_named(&backup.spec.pool));
+        match (pool.map(|pool| pool.metadata.uid), fill.hold) {
+            (None, _) => drop(unknown.insert(format!("backup {}, which it needs to start", fill.from.name))),
+            (Some(pool), Some(hold)) => drop(draft.state.holds.insert(hold, (vm.metadata.uid, pool))),
+            (Some(_), None) => {}
+        }
+    }
+    unknown
+}
+
 /// Stores what the VM's host reports.
 pub(super) fn note(draft: &mut Draft, vm: &mut Vm, name: &Name, progress: &FillProgress) {
     let disk = vm.spec.disks.iter().find(|disk| disk.name == *name);
@@ -36,12 +53,12 @@ pub(super) fn note(draft: &mut Draft, vm: &mut Vm, name: &Name, progress: &FillP
     let from = &fill.from.name;
     if *progress == FillProgress::DONE {
         if vm.status.fills.remove(name).is_some() {
-            draft.event(
-                EventLevel::Normal,
-                "DiskFilled",
-                &*vm,
-                format!("disk {name} is complete, and no longer needs backup {from}"),
-            );
+            let (level, lost) = match fill.skips_damage {
+                true => (EventLevel::Warning, "; whatever was damaged there is zeros now"),
+                false => (EventLevel::Normal, ""),
+            };
+            let message = format!("disk {name} is complete, and no longer needs backup {from}{lost}");
+            draft.event(level, "DiskFilled", &*vm, message);
         }
         return;
     }
@@ -50,7 +67,7 @@ pub(super) fn note(draft: &mut Draft, vm: &mut Vm, name: &Name, progress: &FillP
             EventLevel::Warning,
             "FillStalled",
             &*vm,
-            format!("disk {name} cannot read backup {from}: {}", progress.problem),
+            format!("disk {name} cannot be filled from backup {from}: {}", progress.problem),
         );
     }
     vm.status.fills.insert(name.clone(), Fill { progress: progress.clone(), ..fill });

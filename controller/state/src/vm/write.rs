@@ -163,7 +163,7 @@ pub(super) fn change(
     if spec != *vm.spec {
         if intent != Intent::Restore {
             replaced::refuse_swap(draft.state, &vm, &spec, intent == Intent::Document)?;
-            disks::filling::refuse_change(&vm, &spec)?;
+            disks::filling::refuse_change(draft.state, &vm, &spec)?;
         }
         follow_spec(draft, &mut vm, &mut spec, intent.path())?;
     } else if intent == Intent::Edit && vm.metadata.labels == *labels {

@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use dunlin_drivers::hypervisor::Origin;
@@ -23,9 +24,11 @@ pub(crate) struct BackupOrigin {
     pub(crate) place: BackupPlace,
     pub(crate) disk: Name,
     pub(crate) hold: Option<Uuid>,
+    pub(crate) skips_damage: bool,
     /// An older version of the disk, and the folder for the socket of its server.
     pub(crate) like: Option<(DiskFile, PathBuf)>,
     pub(crate) opened: Mutex<Option<(PoolOrder, Arc<RandomAccess>)>>,
+    pub(crate) has_reported_damage: AtomicBool,
 }
 
 impl std::fmt::Debug for BackupOrigin {
@@ -61,7 +64,15 @@ impl BackupOrigin {
         let mut disk = manifest.disks.into_iter().find(|disk| disk.name == self.disk).ok_or_else(missing)?;
         store.load_map(&mut disk)?;
         let like = self.like.as_ref().and_then(|(file, sockets)| Like::open(file, sockets));
-        Ok(RandomAccess::new(store, vec![disk]).with_like(like))
+        Ok(RandomAccess::new(store, vec![disk]).with_like(like).skipping_damage(self.skips_damage))
+    }
+
+    /// Reports only once, since the failed read is repeated for ever, and each report has the pool checked.
+    fn report_damage(&self, store: &Store) {
+        let is_new = store.has_met_damage() && !self.has_reported_damage.load(Ordering::Relaxed);
+        if is_new && !store.is_read_only() && store.report_damage().is_ok() {
+            self.has_reported_damage.store(true, Ordering::Relaxed);
+        }
     }
 }
 
@@ -71,7 +82,15 @@ impl Origin for BackupOrigin {
     }
 
     fn read(&self, offset: u64, length: u32) -> io::Result<Vec<u8>> {
-        self.access()?.read(0, offset, length).map_err(io::Error::other)
+        let access = self.access()?;
+        access
+            .read(0, offset, length)
+            .inspect_err(|_| self.report_damage(&access.store))
+            .map_err(io::Error::other)
+    }
+
+    fn skips_damage(&self) -> bool {
+        self.skips_damage
     }
 
     fn data(&self) -> io::Result<Vec<Range<u64>>> {

@@ -21,20 +21,26 @@ type Cache = VecDeque<(Key, Arc<Vec<u8>>)>;
 /// The disks of one backup.
 #[derive(Debug)]
 pub(crate) struct RandomAccess {
-    store: Store,
+    pub(super) store: Store,
     pub(crate) disks: Vec<StoredDisk>,
     cache: Mutex<Cache>,
     /// An older version of the first disk.
     like: Option<Like>,
+    /// Pieces that the pool has lost are read as zeros.
+    skips_damage: bool,
 }
 
 impl RandomAccess {
     pub(crate) fn new(store: Store, disks: Vec<StoredDisk>) -> Self {
-        Self { store, disks, cache: Mutex::default(), like: None }
+        Self { store, disks, cache: Mutex::default(), like: None, skips_damage: false }
     }
 
     pub(super) fn with_like(self, like: Option<Like>) -> Self {
         Self { like, ..self }
+    }
+
+    pub(super) fn skipping_damage(self, skips_damage: bool) -> Self {
+        Self { skips_damage, ..self }
     }
 
     /// Reads from the disk with this index. Every piece is verified. Blocks.
@@ -69,13 +75,30 @@ impl RandomAccess {
     fn fetch(&self, key @ (disk, number): Key) -> Result<Arc<Vec<u8>>, BackupError> {
         let disk = &self.disks[disk];
         let Some(digest) = disk.piece(number) else { return Ok(Arc::default()) };
-        let piece = Arc::new(self.store.piece_like(disk, &(number, *digest), self.like.as_ref())?);
+        let read = || self.store.piece_like(disk, &(number, *digest), self.like.as_ref());
+        let piece = Arc::new(match read() {
+            Err(error)
+                if self.skips_damage
+                    && self.is_lost(&error)
+                    && read().is_err_and(|again| self.is_lost(&again)) =>
+            {
+                tracing::warn!(disk = %disk.name, offset_mib = number, %error, "a chunk of a backup is read as zeros");
+                Vec::new()
+            }
+            piece => piece?,
+        });
         let mut cache = self.cache();
         if cache.len() == CACHED_MAX {
             cache.pop_front();
         }
         cache.push_back((key, Arc::clone(&piece)));
         Ok(piece)
+    }
+
+    /// In a share that is not mounted everything is missing. So the pool must be there, also before a second attempt.
+    fn is_lost(&self, error: &BackupError) -> bool {
+        matches!(error, BackupError::Gone { .. } | BackupError::Damaged { .. })
+            && self.store.backend.refuse_unmarked().is_ok()
     }
 
     fn cached(&self, key: Key) -> Option<Arc<Vec<u8>>> {

@@ -22,7 +22,9 @@ pub enum VolumeError {
     #[error("a disk is volume {0}, but the leader did not send its description")]
     NoVolume(Name),
     /// The leader has not said where this backup is.
-    #[error("a disk is to be restored from backup {0}, but the leader did not send its location")]
+    #[error(
+        "a disk is to be restored from backup {0}, which the cluster does not know; add its pool, and run `dunlin pool verify`"
+    )]
     NoBackup(Name),
     /// The backup is missing or damaged.
     #[error("disk {disk} could not be restored from backup {from}: {source}")]

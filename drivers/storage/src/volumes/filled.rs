@@ -81,8 +81,10 @@ impl Volumes {
             place: place.ok_or_else(|| VolumeError::NoBackup(from.name.clone()))?,
             disk: from.disk.clone(),
             hold: fill.hold,
+            skips_damage: fill.skips_damage,
             like: self.earlier_file(pools, vm, fill).map(|file| (file, self.sockets())),
             opened: Default::default(),
+            has_reported_damage: false.into(),
         }))
     }
 

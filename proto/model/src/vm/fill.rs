@@ -23,6 +23,9 @@ pub struct Fill {
     /// The hold in the pool that keeps the backup's data, if another cluster could delete the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Uuid>,
+    /// Chunks that are missing or damaged in the backup are read as zeros.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_damage: bool,
     /// How far it is.
     #[serde(default)]
     pub progress: FillProgress,
@@ -34,7 +37,7 @@ pub struct Fill {
 pub struct FillProgress {
     /// Share of the disk, empty space included.
     pub percent: u32,
-    /// Why the backup cannot be read now. Empty: it can.
+    /// Why the copy stands still. Empty: it does not.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub problem: String,
 }
@@ -48,7 +51,14 @@ impl Fill {
     /// One at full speed that has not begun.
     #[must_use]
     pub fn new(from: BackupDisk) -> Self {
-        Self { from, bandwidth_mib_s: 0, like: None, hold: None, progress: FillProgress::default() }
+        Self {
+            from,
+            bandwidth_mib_s: 0,
+            like: None,
+            hold: None,
+            skips_damage: false,
+            progress: FillProgress::default(),
+        }
     }
 
     /// How a disk is filled if its file turns out to need that. A cluster that was restored may have forgotten it.

@@ -19,6 +19,7 @@ const TITLES: Record<string, string> = {
   "forget pool": "Removal from the cluster",
   "import image": "Image import",
   "limit fill": "Change of the copy limit",
+  "skip damage": "Skipping of damaged data",
   "list backups": "Backup listing",
   maintain: "Maintenance",
   "move disk": "Disk move",

@@ -25,6 +25,18 @@ function LimitFill({ vm: { metadata }, initial }: { vm: Vm; initial?: number }):
   );
 }
 
+function SkipDamage({ vm: { metadata } }: { vm: Vm }): ReactNode {
+  const skip = async (): Promise<string> => {
+    await startTask("Vm", metadata.uid, "skip_damage");
+    return `The copy for ${metadata.name} skips damaged data`;
+  };
+  return (
+    <FormDialog shape="box" title={`Skip damaged data for ${metadata.name}`} submit="Skip" isDangerous onSubmit={skip}>
+      <p>Wherever the backup is damaged, the disks get zeros. The guest's files there are lost.</p>
+    </FormDialog>
+  );
+}
+
 export function Fills({ vm }: { vm: Vm }): ReactNode {
   const mayLimit = useCan()("update", "Vm", projectOf(vm));
   return Object.entries(vm.status.fills ?? {}).map(([disk, { from, progress, bandwidth_mib_s }]) => (
@@ -37,6 +49,7 @@ export function Fills({ vm }: { vm: Vm }): ReactNode {
         {progress?.problem && <Prose text={progress.problem} />}
       </span>
       {mayLimit && <DialogButton dialog={<LimitFill vm={vm} initial={bandwidth_mib_s} />}>Set limit</DialogButton>}
+      {mayLimit && progress?.problem && <DialogButton dialog={<SkipDamage vm={vm} />}>Skip damage</DialogButton>}
     </div>
   ));
 }

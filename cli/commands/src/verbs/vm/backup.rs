@@ -6,6 +6,7 @@ use clap::Args;
 use dunlin_client::idempotency_key;
 use dunlin_model::backup::{Backup, BackupPhase, BackupSpec, BackupStatus};
 use dunlin_model::backup_plan::DEFAULT_SCHEDULE;
+use dunlin_model::task::Act;
 use dunlin_model::vm::{BackupDisk, Disk, Power, VmPhase};
 use dunlin_model::{BackupId, Invalid, Kind, Name, Object, Timestamp};
 use dunlin_proto::v1;
@@ -214,7 +215,10 @@ pub(super) async fn restore(session: &Session, backup: &Name, args: &RestoreArgs
 }
 
 pub(super) async fn limit_fill(session: &Session, vm: &str, bandwidth_mib_s: u64) -> Result<(), Failure> {
-    let act = dunlin_model::task::Act::LimitFill { bandwidth_mib_s };
+    change_fills(session, vm, Act::LimitFill { bandwidth_mib_s }).await
+}
+
+pub(super) async fn change_fills(session: &Session, vm: &str, act: Act) -> Result<(), Failure> {
     output::done(
         session.format,
         "done",

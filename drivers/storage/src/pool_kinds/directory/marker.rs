@@ -32,6 +32,9 @@ pub(crate) struct Marker {
     pub(crate) restored_at: Option<Incarnation>,
 }
 
+/// What the problem of a pool says if another cluster has adopted it.
+pub(crate) const FOREIGN: &str = "belongs to another cluster";
+
 impl Marker {
     /// May the marker of this pool replace it?
     pub(crate) fn gives_way(&self, orders: &PoolOrders, order: &PoolOrder) -> bool {
@@ -47,7 +50,7 @@ impl Marker {
     ) -> Result<(), String> {
         if self.cluster != order.cluster {
             return Err(format!(
-                "{path} belongs to another cluster; if that one is gone or done with it, run `dunlin pool adopt`, or create the pool \
+                "{path} {FOREIGN}; if that one is gone or done with it, run `dunlin pool adopt`, or create the pool \
              with --adopt"
             ));
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_model::desired::{Assignment, Role, VolumeOrder};
 use dunlin_model::project::ProjectIdentity;
 use dunlin_model::recovery::{VmRecord, VolumeRecord};
+use dunlin_model::vm::fill::Fill;
 use dunlin_model::vm::{DiskSource, Power, VmSpec};
 use dunlin_model::{Name, Revision, Shared, VolumeId};
 use uuid::Uuid;
@@ -67,9 +68,24 @@ impl Entry {
         let (spec, volumes) = for_people(spec, volumes);
         let (uid, name, labels) = (one.vm, one.name.clone(), one.labels.clone());
         let kept_in_pools = one.kept_in_pools.clone();
+        // Without the progress, which would have the record written all the time.
+        let fills = one
+            .fills
+            .iter()
+            .map(|(disk, fill)| (disk.clone(), Fill { hold: fill.hold, ..Fill::new(fill.from.clone()) }))
+            .collect();
         let project_identity = projects.get(&spec.project).copied();
         Self {
-            owner: Owner::Vm(VmRecord { uid, name, labels, spec, project_identity, volumes, kept_in_pools }),
+            owner: Owner::Vm(VmRecord {
+                uid,
+                name,
+                labels,
+                spec,
+                project_identity,
+                volumes,
+                kept_in_pools,
+                fills,
+            }),
             pools,
         }
     }

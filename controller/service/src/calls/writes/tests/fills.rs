@@ -14,7 +14,7 @@ use super::turn::{Done, Step, Turn, nothing_to_do};
 use super::workflows;
 
 /// What must have been tried on a VM with an incomplete disk, as [`verb`] calls it.
-pub(super) const VERBS: [&str; 15] = [
+pub(super) const VERBS: [&str; 16] = [
     "backup",
     "clone",
     COMPLETED,
@@ -29,6 +29,7 @@ pub(super) const VERBS: [&str; 15] = [
     "RestoreVm",
     "save",
     "SetPower",
+    "skip-damage",
     "UpdateVm",
 ];
 
@@ -91,7 +92,8 @@ pub(super) fn meet(turn: &mut Turn<'_>) -> Done {
 pub(super) fn limit(turn: &mut Turn<'_>) -> Done {
     let is_any = turn.dice.one_in(8);
     let vm = focus_on(turn, |vm| is_any || is_filling(vm))?;
-    let act = Act::LimitFill { bandwidth_mib_s: turn.dice.pick(&[0, 10, 10, u64::MAX]) };
+    let limit = Act::LimitFill { bandwidth_mib_s: turn.dice.pick(&[0, 10, 10, u64::MAX]) };
+    let act = if turn.dice.one_in(2) { Act::SkipDamage } else { limit };
     turn.task(Kind::Vm, vm.metadata.uid.0, act).map(drop)
 }
 
@@ -152,7 +154,13 @@ pub(super) fn violation(before: &State, after: &State, step: &Step) -> Option<St
     });
     used.next().or_else(|| {
         let mut fills = after.vms().flat_map(|vm| vm.status.fills.values().map(move |fill| (vm, &fill.from)));
-        let (vm, from) = fills.find(|(vm, from)| after.backup_of(vm, from).is_none())?;
+        // A VM may be recovered from its pool before the cluster has found its backup.
+        let was_unknown = |vm: &Vm, from| {
+            let is_recovered = before.vm(vm.metadata.uid).is_some() || !vm.status.restored_disks.is_empty();
+            is_recovered && before.backup_of(vm, from).is_none()
+        };
+        let (vm, from) =
+            fills.find(|(vm, from)| after.backup_of(vm, from).is_none() && !was_unknown(vm, from))?;
         Some(format!("VM {} needs backup {}, which is gone", vm.metadata.name, from.name))
     })
 }
@@ -172,6 +180,14 @@ fn changed_disk(old: &Vm, new: &Vm, step: &Step) -> Option<String> {
         old.status.fills.keys().find(|name| matters(name) && !status.fills.contains_key(*name))
     {
         return (!step.is_filled).then(|| format!("{name} counts as complete without a report"));
+    }
+    let was_writable = |disk: &Disk| !old.spec.disks.iter().any(|had| had.name == disk.name && had.read_only);
+    if let Some(disk) = incomplete(new).find(|disk| disk.read_only && was_writable(disk)) {
+        return old
+            .status
+            .fills
+            .contains_key(&disk.name)
+            .then(|| format!("{} has become read-only", disk.name));
     }
     incomplete(old).find_map(|had| {
         let has = incomplete(new).find(|has| has.name == had.name)?;

@@ -263,6 +263,7 @@ fn found_vm(state: &State, vm: &Vm) -> FoundVm {
             spec: spec.clone(),
             volumes: uids,
             kept_in_pools,
+            fills: vm.status.fills.clone(),
             project_identity: state.project_identity(&spec.project),
         },
     }
