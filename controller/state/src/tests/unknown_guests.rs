@@ -1,7 +1,7 @@
 //! Tests of volumes after a restore: guests that the state does not know may have them.
 
 use dunlin_model::host::Stranger;
-use dunlin_model::vm::{Built, Disk, DiskSource, Vm, VmPhase};
+use dunlin_model::vm::{Built, Disk, DiskSource, Vm, VmPhase, VmSpec};
 use dunlin_model::{Incarnation, Level, Timestamp};
 
 use super::restored::uncordon;
@@ -79,6 +79,25 @@ fn a_running_vm_does_not_get_it() {
     });
     assert!(fleet.state.host(host).unwrap().status.strangers.is_empty());
     refused(try_set(&mut fleet, 1, with(false)), "VM later has it");
+}
+
+#[test]
+fn a_disk_that_was_replaced_since_the_backup_is_kept_after_the_adoption() {
+    let with_disk =
+        |called| VmSpec { disks: vec![Disk::new(name(called), DiskSource::EmptyMib(8))], ..without() };
+    let mut fleet = fleet();
+    run(&mut fleet, 1, with_disk("old"));
+    let mut fleet = restored(fleet);
+    let (uid, host, continues) = (vm_id(1), host_id(0), Some(Incarnation(9)));
+    fleet.write_ok(Write::AdoptVm {
+        uid,
+        name: name("vm1"),
+        spec: with_disk("new"),
+        host,
+        continues,
+        recorded: None,
+    });
+    assert_eq!(Vec::from_iter(fleet.state.vm(uid).unwrap().status.kept_disks.keys()), [&name("old")]);
 }
 
 /// A guest that the backup knows may have got the volume since. The VM that has it in the backup waits until it is free.

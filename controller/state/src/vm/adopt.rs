@@ -57,7 +57,7 @@ pub(crate) fn adopt(
         draft.warn(format!("VM {name}: the changes that were pending in the backup are dropped"));
     }
     draft.answer(Kind::Vm, uid.0);
-    let kept = behind.as_ref().map(|vm| kept_status(draft.state.level(), vm, &spec)).unwrap_or_default();
+    let kept = behind.as_ref().map(|vm| kept_status(draft.state, vm, &spec)).unwrap_or_default();
     let mut metadata = match behind {
         Some(Vm { metadata, .. }) => Metadata { generation: metadata.generation.next(), ..metadata },
         None => draft.new_metadata::<Vm, _>(uid, uid.0, name, &Labels::new())?,
@@ -81,18 +81,20 @@ pub(crate) fn adopt(
     adopt_guest(draft, vm, &host)
 }
 
-/// What remains of the status in the backup: the guest goes on with its addresses, and disks that were removed from it still exist.
-fn kept_status(level: Level, behind: &Vm, spec: &VmSpec) -> VmStatus {
-    let mut kept = VmStatus::default();
+/// What remains of the status in the backup: the guest goes on with its addresses, and disks that were removed from it, before the backup
+/// or since, may still exist.
+fn kept_status(state: &State, behind: &Vm, spec: &VmSpec) -> VmStatus {
+    let (level, mut kept) = (state.level(), VmStatus::default());
     if level >= Level::MORE_NETWORKING {
         kept.ports.clone_from(&behind.status.ports);
     }
     if level >= Level::RECORDED_SETTINGS {
-        let is_unused = |name: &Name| spec.disks.iter().all(|disk| disk.name != *name);
-        kept.kept_disks.clone_from(&behind.status.kept_disks);
-        kept.kept_disks.retain(|name, _| is_unused(name));
-        kept.kept_in_pools.clone_from(&behind.status.kept_in_pools);
-        kept.kept_in_pools.retain(|name, _| is_unused(name));
+        let after = crate::disks::kept::status_after(state, behind, spec);
+        (kept.kept_disks, kept.kept_in_pools, kept.fills) =
+            (after.kept_disks, after.kept_in_pools, after.fills);
+        // The host reports a disk that names its backup, if that is still incomplete.
+        kept.fills
+            .retain(|name, _| spec.disks.iter().all(|disk| disk.name != *name || disk.backup().is_none()));
     }
     kept
 }
