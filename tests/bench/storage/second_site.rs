@@ -146,11 +146,11 @@ fn failback() -> anyhow::Result<f64> {
     let join = |fleet: &Fleet, more: &str| {
         let link = Proxy::start(&server, &fleet.lan_address(254)?)?;
         fleet.line(&format!(
-            "pool create offsite --s3 {}/{BUCKET}/a {} --no-encrypt --wait{more}",
+            "pool create offsite --s3 {}/{BUCKET}/a {} --no-encrypt{more}",
             link.endpoint,
             server.login()
         ))?;
-        anyhow::Ok(link)
+        pool::ready_on(fleet, "offsite", 1).map(|()| link)
     };
     let (link, fetched) = (join(&main, "")?, Arc::new(AtomicU64::new(0)));
     main.line("pool set offsite --failover on")?;
