@@ -36,9 +36,14 @@ pub(crate) async fn run(host: Arc<Host>) {
         for (pool, order) in orders.iter() {
             let Some(own) = order.site.as_ref().map(|site| site.record.clone()) else { continue };
             let last = host.pools.sites.borrow().get(pool).cloned().unwrap_or_default();
+            // A pool that is lost to another cluster has no keeper.
+            let has_failed = !last.problem.is_empty() && last.sequences.is_some();
             let is_current = last.sequences.is_some()
-                && own.as_ref().map_or(last.records.is_empty(), |own| last.records.contains(own));
-            let interval = if own.is_some() || !host.vms.has_leader() { KEEPER_TICKS } else { OTHER_TICKS };
+                && own
+                    .as_ref()
+                    .map_or(last.records.is_empty() || has_failed, |own| last.records.contains(own));
+            let is_urgent = own.is_some() || has_failed || !host.vms.has_leader();
+            let interval = if is_urgent { KEEPER_TICKS } else { OTHER_TICKS };
             let Some(turn) =
                 (!is_current || tick % interval == 0).then(|| under_way.begin(order.uid)).flatten()
             else {
@@ -89,27 +94,55 @@ impl Exchange {
             .map(|theirs| seconds(SystemTime::now()) - seconds(theirs));
         let ahead_s =
             measured.filter(|measured| measured.abs_diff(ahead_s) > CLOCK_NOISE_S).unwrap_or(ahead_s);
-        let others = records.iter().filter(|record| record.cluster != self.cluster);
-        let sequences = Some(others.map(|record| (record.cluster, record.sequence)).collect());
-        let lost = lost_vms(self.cluster, &records);
+        let (sequences, lost) = (Some(self.sequences(&records)), lost_vms(self.cluster, &records));
         let records = records.into_iter().filter(|_| self.own.is_some()).map(Into::into).collect();
         Ok((SitesSeen { sequences, records, ahead_s, problem }, lost))
+    }
+
+    /// Only reads, since the site that has taken VMs over has also adopted the pool. Blocks.
+    fn run_adopted(
+        &self,
+        store: &Store,
+        last: SitesSeen,
+    ) -> Result<(SitesSeen, BTreeSet<VmId>), BackupError> {
+        let records = store.exchange_records(None)?;
+        // Without this cluster's record it is some other storage.
+        if records.iter().all(|record| record.cluster != self.cluster) {
+            return Ok((last, BTreeSet::new()));
+        }
+        let (sequences, lost) = (Some(self.sequences(&records)), lost_vms(self.cluster, &records));
+        let others = records.into_iter().filter(|record| record.cluster != self.cluster);
+        // Every host reports them, so they must be small.
+        let records = others.map(|record| SiteRecord { inventory: None, ..record }.into()).collect();
+        Ok((SitesSeen { sequences, records, ..last }, lost))
+    }
+
+    fn sequences(&self, records: &[SiteRecord]) -> BTreeMap<ClusterId, u64> {
+        let others = records.iter().filter(|record| record.cluster != self.cluster);
+        others.map(|record| (record.cluster, record.sequence)).collect()
     }
 }
 
 /// What was read last stays if this fails, so that a site which is cut off goes on working.
 async fn exchange(host: &Host, pool: Name, exchange: Exchange, last: SitesSeen) {
     let ahead_s = last.ahead_s;
-    let seen = match host.pools.writable_store(&pool) {
-        Ok(store) => {
+    let (cancel, kept) = (CancellationToken::new(), last.clone());
+    let seen = match (host.pools.writable_store(&pool), host.pools.adopted_store(&pool)) {
+        (Ok(store), _) => {
             let work = move |_: &Progress| exchange.run(&store, ahead_s);
-            in_background(&CancellationToken::new(), &|_| (), work).await.map_err(|error| error.to_string())
+            in_background(&cancel, &|_| (), work).await.map_err(|error| error.to_string())
         }
-        Err(why) => Err(why),
+        (Err(problem), Some(store)) => {
+            let work = move |_: &Progress| exchange.run_adopted(&store, SitesSeen { problem, ..kept });
+            in_background(&cancel, &|_| (), work).await.map_err(|error| error.to_string())
+        }
+        (Err(why), None) => Err(why),
     };
     let (seen, lost) = seen.unwrap_or_else(|problem| (SitesSeen { problem, ..last }, BTreeSet::new()));
     host.pools.sites.send_if_modified(|all| all.insert(pool, seen.clone()) != Some(seen));
-    for look in lost.into_iter().filter_map(|vm| host.vms.look(vm)).filter(|look| !look.has_leader) {
+    // A restored cluster gives no orders for a guest that is newer than its backup.
+    let gets_no_orders = |look: &Look| !look.has_leader || look.has_desired_set && look.desired.is_none();
+    for look in lost.into_iter().filter_map(|vm| host.vms.look(vm)).filter(gets_no_orders) {
         power_off(host, &look).await;
     }
 }
@@ -137,7 +170,7 @@ async fn power_off(host: &Host, look: &Look) {
     let (vm, Some(driver)) = (look.record.vm, host.driver_of(look).ok().filter(|_| has_guest)) else {
         return;
     };
-    tracing::warn!(%vm, "another site has claimed a VM, and no controller responds: powering it off");
+    tracing::warn!(%vm, "another site has claimed a VM that gets no orders from a controller: powering it off");
     if let Err(error) = driver.destroy(vm).await {
         tracing::error!(%vm, %error, "a VM that another site has claimed could not be powered off");
     }

@@ -81,6 +81,7 @@ impl Memory {
         } else if tidies {
             self.backups.step(state, now, &mut commands);
         }
+        commands.retain(|command| !crate::site::is_early_backup(state, observed, command));
         commands
     }
 

@@ -2,13 +2,15 @@
 
 use dunlin_model::desired::{Assignment, Role};
 use dunlin_model::observed::{ObservedVm, Process};
+use dunlin_model::site_record::{Claim, Handover, Request, Response};
 use dunlin_model::vm::{OUTLIVED, Power, SavedState, VmPhase, VmSpec};
-use dunlin_model::{ErrorCode, Incarnation, Labels, Timestamp};
+use dunlin_model::{ErrorCode, Incarnation, Kind, Labels, Object, TaskId, Timestamp};
 use dunlin_state::command::Recorded;
 use dunlin_state::{Command, Seen, Stamp, Write, apply};
 
 use crate::balance_tests::{Fleet, host, runs, vm};
 use crate::desired_set;
+use crate::site::{Step, hand_over};
 use dunlin_model::cluster::BalanceMode;
 
 fn assignment(fleet: &Fleet, number: u64) -> Option<Assignment> {
@@ -68,6 +70,23 @@ fn an_adopted_vm_keeps_its_saved_memory() {
     adopt(&mut fleet, 2, Power::Stopped, Recorded { saved: saved.clone(), ..Recorded::default() });
     let status = &fleet.state.vm(vm(2)).unwrap().status;
     assert_eq!((status.phase, &status.saved), (VmPhase::Saved, &saved));
+}
+
+#[test]
+fn a_newer_guest_is_not_handed_over_to_another_site() {
+    let pool = serde_json::json!({"metadata": {"name": "nas"}, "spec": {"path": "/srv/nas"}});
+    let Ok(Object::Pool(pool)) = dunlin_model::document::object(Kind::Pool, &pool) else { panic!() };
+    let step = |fleet: &Fleet, is_forced| {
+        let request = Some(Request { task: TaskId(uuid::Uuid::nil()), is_forced, stored: None });
+        let response = Response { epoch: 1, since: Timestamp(0), was_on: false, outcome: None };
+        let claim = Claim { request, ..Claim::default() };
+        hand_over(&fleet.state, &pool, fleet.state.vm(vm(1)), (&claim, &response), Timestamp(fleet.now))
+    };
+    let mut fleet = restored();
+    assert!(matches!(step(&fleet, false), Step::Done(Handover::Refused(why)) if why.contains("vm adopt v1")));
+    assert!(!matches!(step(&fleet, true), Step::Done(_)), "nobody knows that it is off");
+    adopt(&mut fleet, 1, Power::Running, Recorded { labels: labels(), saved: None });
+    assert!(matches!(step(&fleet, false), Step::Wait), "it is not powered off while it is adopted");
 }
 
 fn adopt(fleet: &mut Fleet, number: u64, power: Power, recorded: Recorded) {

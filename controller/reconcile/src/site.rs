@@ -11,7 +11,7 @@ use dunlin_model::selector::LabelSelector;
 use dunlin_model::site_record::{Claim, Handover, Inventory, Response};
 use dunlin_model::task::{Act, TaskSpec};
 use dunlin_model::vm::{Disk, Power, Vm, VmPhase};
-use dunlin_model::{BackupId, HostId, Kind, Labels, Metadata, Name, TaskId, Timestamp, VmId};
+use dunlin_model::{BackupId, HostId, Kind, Labels, Metadata, Name, Object, TaskId, Timestamp, VmId};
 use dunlin_state::command::{ObjectWrite, SiteChange};
 use dunlin_state::site_records::{Bar, Sites};
 use dunlin_state::{Command, SITE_VMS_MAX, Stamp, State, Write, apply};
@@ -67,7 +67,7 @@ fn next(state: &State, (pool, sites): (&Pool, &Sites), vm: VmId, now: Timestamp)
     }
 }
 
-enum Step {
+pub(super) enum Step {
     Wait,
     Propose(Box<Command>),
     Done(Handover),
@@ -77,7 +77,11 @@ fn refused(why: impl Into<String>) -> Step {
     Step::Done(Handover::Refused(why.into()))
 }
 
-fn hand_over(
+fn stop(vm: &Vm) -> Step {
+    Step::Propose(Box::new(Command::Site(SiteChange::Stop { vm: vm.metadata.uid })))
+}
+
+pub(super) fn hand_over(
     state: &State,
     pool: &Pool,
     vm: Option<&Vm>,
@@ -88,25 +92,33 @@ fn hand_over(
     let Some(vm) = vm else {
         return if is_forced { Step::Done(Handover::Stopped) } else { refused("it is deleted there") };
     };
-    let stop = || Step::Propose(Box::new(Command::Site(SiteChange::Stop { vm: vm.metadata.uid })));
     let (is_on, has_host) = (vm.spec.power != Power::Stopped, vm.status.host.is_some());
+    // After a restore of the cluster, a guest may run of which the VM shows nothing.
+    let unknown = state.refuse_disk_access(vm).err();
     match vm.status.phase {
         VmPhase::Deleting if !is_forced => return refused("it is being deleted"),
         VmPhase::Deleting => return Step::Wait,
-        _ if is_forced && is_on => return stop(),
-        _ if is_forced => return if has_host { Step::Wait } else { Step::Done(Handover::Stopped) },
+        _ if is_forced && is_on => return stop(vm),
+        _ if is_forced && (has_host || unknown.is_some()) => return Step::Wait,
+        _ if is_forced => return Step::Done(Handover::Stopped),
+        // Its guest is being adopted, and must be shut down.
+        VmPhase::Starting if vm.status.continues.is_some() => return Step::Wait,
         _ if vm.status.saved.is_some() => return refused("its saved memory would be lost; start it first"),
         _ => {}
     }
-    if let Some(why) = state.why_other_pool(pool, vm.metadata.uid) {
+    if let Some(why) =
+        unknown.map(|unknown| unknown.message).or_else(|| state.why_other_pool(pool, vm.metadata.uid))
+    {
         return refused(why);
     }
     if let Some(backup) = unchanged_backup(vm).filter(|_| !is_on && !has_host) {
         return Step::Done(Handover::BackedUp(backup));
     }
-    if let Some(why) = State::why_filling(vm) {
-        return refused(why);
-    }
+    State::why_filling(vm).map_or_else(|| shut_down_and_back_up(state, pool, vm, response, now), refused)
+}
+
+fn shut_down_and_back_up(state: &State, pool: &Pool, vm: &Vm, response: &Response, now: Timestamp) -> Step {
+    let (is_on, has_host) = (vm.spec.power != Power::Stopped, vm.status.host.is_some());
     let uid = |what: &str| {
         uid_of(&[
             vm.metadata.uid.0.as_bytes(),
@@ -118,7 +130,7 @@ fn hand_over(
     let write =
         match (vm.status.phase, state.task(TaskId(uid("shutdown"))), state.backup(BackupId(uid("backup")))) {
             // It has no guest to shut down, and gets none while it is claimed.
-            (VmPhase::Pending | VmPhase::Starting | VmPhase::Failed, ..) if is_on => return stop(),
+            (VmPhase::Pending | VmPhase::Starting | VmPhase::Failed, ..) if is_on => return stop(vm),
             (.., Some(backup)) => return outcome_of(backup),
             _ if !is_on && !has_host => last_backup(vm, pool, uid("backup"), response.was_on),
             (VmPhase::Running | VmPhase::Paused, None, _) if is_on => shutdown(vm, uid("shutdown")),
@@ -308,6 +320,20 @@ pub(super) fn concerned(before: &State, now: &State, observed: &Observed) -> Vec
         .filter_map(|vm| vm.status.host)
         .chain(pools.iter().filter_map(|(pool, _)| pool.status.keeper))
         .collect()
+}
+
+/// Would the command begin a backup to a pool whose claims are unread? The VM may be an outdated copy, whose backup would seem the newest.
+pub(super) fn is_early_backup(state: &State, observed: &Observed, command: &Command) -> bool {
+    let pool = match command {
+        Command::ResumeBackup { backup } => state.backup(*backup).map(|backup| &backup.spec.pool),
+        Command::Write { write: Write::Object(ObjectWrite::Create { object, .. }), .. } => match &**object {
+            Object::Backup(backup) => Some(&backup.spec.pool),
+            _ => None,
+        },
+        _ => None,
+    };
+    let shared = pool.and_then(|name| state.site_pools().find(|(pool, _)| pool.metadata.name == *name));
+    shared.is_some_and(|shared| !are_read(state, observed, shared))
 }
 
 /// Why a VM must not start yet: another site may have taken it while this one was off.

@@ -247,6 +247,7 @@ fn refuse_write(state: &State, write: &Write) -> Result<(), Rejected> {
     vm::protected::refuse(state, write)?;
     crate::outlived::refuse(state, write)?;
     crate::disks::filling::refuse(state, write)?;
+    crate::workflow::refuse_drill_change(state, write)?;
     match write {
         Write::CreateVm { uid, .. } | Write::AdoptVm { uid, .. } => pool::refuse_discarded(state, *uid),
         Write::CreateVms { vms } => vms.iter().try_for_each(|vm| pool::refuse_discarded(state, vm.uid)),

@@ -27,7 +27,7 @@ use dunlin_model::pool_kind::PoolVerb;
 use dunlin_model::snapshot::{SNAPSHOTS_MAX, SnapshotPhase, SnapshotSpec};
 use dunlin_model::task::{Act, TaskPhase, TaskSpec};
 use dunlin_model::vm::{Power, Vm, VmPhase};
-use dunlin_model::{BackupId, ErrorCode, Invalid, Kind, Labels, Level, Name, SnapshotId, TaskId};
+use dunlin_model::{BackupId, ErrorCode, Invalid, Kind, Labels, Level, Name, SnapshotId, TaskId, VmId};
 
 pub use self::attempt::snapshot_of;
 use crate::command::Command;
@@ -70,20 +70,9 @@ impl Plain for Backup {
             .vm_named(&self.spec.vm_name)
             .filter(|_| self.spec.copy_of.is_none())
             .map(|vm| vm.metadata.uid);
-        match state
-            .sites_in(pool.metadata.uid)
-            .zip(vm)
-            .map(|(sites, vm)| (sites.bar(pool, vm), sites.held(vm)))
-        {
-            Some((Some(Bar::Held(site)), _)) => {
-                let message = format!(
-                    "VM {} belongs to cluster {}, which backs it up to this pool",
-                    self.spec.vm_name, site.name
-                );
-                return Err(Rejected::new(ErrorCode::WrongState, message));
-            }
-            Some((_, 1..)) => {}
-            _ => pool.spec.refuse_without(PoolVerb::Backups, "spec.pool", &self.spec.pool)?,
+        refuse_taken(state, self, vm, ErrorCode::WrongState)?;
+        if state.sites_in(pool.metadata.uid).zip(vm).is_none_or(|(sites, vm)| sites.held(vm) == 0) {
+            pool.spec.refuse_without(PoolVerb::Backups, "spec.pool", &self.spec.pool)?;
         }
         match &self.spec.copy_of {
             Some(original) => state.find::<Self>(original).map(drop),
@@ -114,6 +103,20 @@ impl Plain for Backup {
     }
 }
 
+/// Refuses a backup of a VM that another site has taken over through that pool.
+fn refuse_taken(state: &State, backup: &Backup, vm: Option<VmId>, code: ErrorCode) -> Result<(), Rejected> {
+    let bar = state
+        .pool_named(&backup.spec.pool)
+        .zip(vm)
+        .and_then(|(pool, vm)| state.sites_in(pool.metadata.uid)?.bar(pool, vm));
+    let Some(Bar::Held(site)) = bar else { return Ok(()) };
+    let message = format!(
+        "VM {} belongs to cluster {}, which backs it up to this pool",
+        backup.spec.vm_name, site.name
+    );
+    Err(Rejected::new(code, message))
+}
+
 /// Has this cluster made it, as a follower of its pool?
 fn is_own(state: &State, backup: &Backup) -> bool {
     backup.status.site.is_some() && backup.status.site == state.cluster().map(|cluster| cluster.metadata.uid)
@@ -142,7 +145,7 @@ pub(crate) fn refuse_needed(state: &State, backup: &Backup) -> Result<(), Reject
     }
     if let Some(site) = state.site_relying_on(backup) {
         let message = format!(
-            "backup {name} is needed until cluster {site}, which has taken the VM over, has backed it up"
+            "backup {name} is needed until cluster {site}, which has taken the VM over, has backed it up, or the VM is failed back"
         );
         return Err(Rejected::new(ErrorCode::InUse, message));
     }
@@ -217,6 +220,8 @@ pub(crate) fn resume(draft: &mut Draft<'_>, uid: BackupId) -> Result<(), Rejecte
     let vm =
         backup.status.vm.and_then(|vm| draft.state.vm(vm)).filter(|vm| vm.status.phase != VmPhase::Deleting);
     let vm = vm.cloned().ok_or_else(|| Rejected::new(ErrorCode::NotFound, "the VM was deleted"))?;
+    // With another code it would go on waiting.
+    refuse_taken(draft.state, &backup, backup.status.vm, ErrorCode::InUse)?;
     if let Some(other) = ahead(draft.state, &vm) {
         return Err(not_now(format!("backup {} is being made", other.metadata.name)));
     }

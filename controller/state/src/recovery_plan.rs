@@ -43,6 +43,10 @@ impl Plain for RecoveryPlan {
         Ok(())
     }
 
+    fn may_go(&self, state: &State) -> Result<(), Rejected> {
+        crate::site::leaving::refuse_under_way(state, self.metadata.uid.0)
+    }
+
     fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {
         self.created(draft, &self.metadata.name)
     }

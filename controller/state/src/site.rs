@@ -1,5 +1,7 @@
 //! Changes this cluster's record in a pool that sites share, and takes in what hosts read of the others.
 
+pub(crate) mod leaving;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -114,8 +116,11 @@ pub(crate) fn note_records(draft: &mut Draft, host: HostId) -> Result<(), Reject
         sites.stored = stored
             .filter(|stored| **stored == sites.own || sites.own.supersedes(stored))
             .map_or(sites.stored, |stored| stored.sequence);
+        let (now, claims) = (draft.now(), stored.iter().flat_map(|stored| &stored.claims));
+        // A restored cluster has forgotten when it took these VMs. Too late a time only means that the newest backup wins.
+        let regained = Vec::from_iter(claims.filter(|(vm, claim)| claim.held > sites.held(**vm)));
+        sites.taken.extend(regained.into_iter().map(|(vm, _)| (*vm, now)));
         draft.state.sites.insert(pool, Arc::new(sites));
-        let now = draft.now();
         edit(draft, pool, |own| follow_stored(own, stored.map(|stored| &**stored), seen, now))?;
     }
     Ok(())

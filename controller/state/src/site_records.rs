@@ -188,6 +188,17 @@ impl State {
             .then_some(&site.name)
     }
 
+    /// Has another site made the backup after this one took the VM? Then it is of an outdated copy.
+    #[must_use]
+    pub fn is_outdated(&self, backup: &Backup) -> bool {
+        let is_outdated = |(pool, vm): (&Pool, VmId)| {
+            let sites = self.sites_in(pool.metadata.uid).filter(|sites| sites.has(pool, vm))?;
+            let taken = sites.own_time(pool, backup.status.site, backup.status.taken?);
+            Some(backup.status.site != sites.holder(pool, vm) && taken > *sites.taken.get(&vm)?)
+        };
+        self.pool_named(&backup.spec.pool).zip(backup.status.vm).and_then(is_outdated).unwrap_or(false)
+    }
+
     /// Refuses to start a VM that another site has taken or requested.
     pub fn refuse_claimed(&self, vm: &Vm) -> Result<(), Rejected> {
         let Some((pool, bar)) = self.site_bar(vm.metadata.uid) else { return Ok(()) };

@@ -6,8 +6,9 @@ use dunlin_model::selftest::{Selftest, SelftestReport};
 use dunlin_model::task::{Act, Task, TaskPhase, TaskSpec};
 use dunlin_model::vm::Vm;
 use dunlin_model::workflow::{Actor, name_suffix};
-use dunlin_model::{ErrorCode, Invalid, Name, TaskId};
+use dunlin_model::{ErrorCode, Invalid, Kind, Name, TaskId, VmId};
 
+use crate::command::Write;
 use crate::draft::Draft;
 use crate::{Rejected, State, act, task};
 
@@ -28,8 +29,12 @@ impl State {
     /// Is the VM a copy that a drill of a recovery plan has started?
     #[must_use]
     pub fn is_drill_copy(&self, vm: &Vm) -> bool {
+        self.drill_of(vm).is_some()
+    }
+
+    fn drill_of(&self, vm: &Vm) -> Option<&Task> {
         let task = vm.metadata.labels.get(DRILL_LABEL).and_then(|uid| self.task(uid.parse().ok()?));
-        task.is_some_and(|task| {
+        task.filter(|task| {
             matches!(task.spec.act, Act::Site(_))
                 && vm.short_name().as_str().ends_with(&name_suffix(task.metadata.uid))
         })
@@ -43,6 +48,20 @@ impl State {
         };
         host.status.reserved.vms == 1 && self.host_vms(host.metadata.uid).any(is_guest)
     }
+}
+
+/// Refuses to change a copy while its drill runs: it must stay isolated, and the drill must find and delete it.
+pub(crate) fn refuse_drill_change(state: &State, write: &Write) -> Result<(), Rejected> {
+    let uid = match write {
+        Write::UpdateVm { uid, .. } | Write::RenameVm { uid, .. } => *uid,
+        Write::Transfer { kind: Kind::Vm, uid, .. } => VmId(*uid),
+        _ => return Ok(()),
+    };
+    let runs = |vm: &&Vm| state.drill_of(vm).is_some_and(|task| !task.status.phase.is_terminal());
+    state.vm(uid).filter(runs).map_or(Ok(()), |vm| {
+        let message = format!("VM {} is a copy for a drill, and cannot be changed", vm.short_name());
+        Err(Rejected::new(ErrorCode::WrongState, message))
+    })
 }
 
 pub(crate) fn start(

@@ -121,3 +121,54 @@ fn real_qemu_a_backup_that_was_damaged_after_its_listing_is_passed_over() -> any
     spare.line("site failover all --force")?;
     resumed_at(&spare, 2).map(drop)
 }
+
+#[test]
+fn real_qemu_a_site_that_returns_obeys_the_claims_in_a_pool_that_was_adopted() -> anyhow::Result<()> {
+    let (folder, main, spare) = (tempfile::tempdir()?, cluster()?, cluster()?);
+    let vm = main.create_ticking("web", "empty=64,format=qcow2", &[])?;
+    later(&main, 3)?;
+    follow_tutorial(&main, &spare, &folder.path().display().to_string())?;
+    main.agent("host-1")?.kill()?;
+    spare.line("site failover all --force")?;
+    spare.line("site delete all")?;
+    prints(&spare, "pool forget offsite", "VM web has changed sites")?;
+    spare.line("pool adopt offsite --wait")?;
+    ensure!(!main.guests(&vm).is_empty(), "it is off already");
+    main.up()?;
+    prints(&main, "event list", "VmStoppedForSite")?;
+    main.wait_phase("web", VmPhase::Stopped, NEWS_LIMIT)?;
+    prints(&main, "vm start web", "it belongs to another site")
+}
+
+#[test]
+fn real_qemu_a_drill_keeps_its_plan_its_pool_and_its_copy() -> anyhow::Result<()> {
+    let (folder, main, spare) = (tempfile::tempdir()?, cluster()?, cluster()?);
+    // No guest agent responds, so the drill lasts.
+    main.create_ticking("web", "empty=64,format=qcow2", &["--guest-agent"])?;
+    let path = folder.path().display();
+    main.line(&format!("pool create offsite --path {path} --wait"))?;
+    main.line("pool set offsite --failover on")?;
+    main.line("vm backup web --to offsite --wait")?;
+    spare.line(&format!("pool create offsite --path {path} --follow --wait"))?;
+    spare.line("site create all --pool offsite")?;
+    prints(&spare, "site forecast all", "1 of 1 VMs can start here")?;
+    std::thread::scope(|scope| {
+        let drill = scope.spawn(|| spare.run(&["site", "drill", "all"]));
+        prints(&spare, "vm list", "drill-web")?;
+        let listed = spare.json(&["vm", "list"])?;
+        let copy = &listed["items"][0]["metadata"];
+        let (name, task) =
+            (copy["name"].as_str().context("name")?, copy["labels"]["drill"].as_str().context("task")?);
+        let refusals = [
+            (format!("vm rename {name} mine"), "copy for a drill"),
+            (format!("vm set {name} --protect"), "copy for a drill"),
+            ("site delete all".to_owned(), "is under way"),
+            ("pool set offsite --failover off".to_owned(), "is under way"),
+        ];
+        let refused = refusals.iter().try_for_each(|(line, why)| prints(&spare, line, why));
+        spare.line(&format!("task cancel {task}"))?;
+        drill.join().expect("it does not panic").and(refused)
+    })?;
+    ensure!(spare.json(&["vm", "list"])?["items"] == serde_json::json!([]), "the drill has left its copy");
+    Ok(())
+}

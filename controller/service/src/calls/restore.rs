@@ -72,17 +72,17 @@ pub(super) fn write(asked: &Restore, key: &str, state: &State, grants: &Grants) 
         .restore_project()
         .and_then(|project| state.in_project::<Vm>(project, backup.short_vm_name()));
     let successor = successor.filter(|vm| sees(state, grants, Kind::Vm, vm.metadata.uid.0));
-    let namesake =
-        seen_vm(state, grants, backup.spec.vm_name.as_str()).filter(|_| !asked.vm.contains(OF_OWNER));
+    let namesake = seen_vm(state, grants, backup.spec.vm_name.as_str())
+        .filter(|_| !asked.vm.contains(OF_OWNER) && asked.relocation.is_none());
     let now = original.or(successor).or(namesake);
     let now = now.filter(|_| asked.name.is_none());
+    let relocated =
+        asked.relocation.as_ref().map(|relocation| relocation.spec(state, backup, then, now)).transpose()?;
     // The VM may run by now, if the request is repeated and was carried out before.
     if let Some(vm) = now.filter(|_| state.answer(key).is_none()) {
         refuse_foreign(state, vm, backup)?;
         refuse_running(vm)?;
     }
-    let relocated =
-        asked.relocation.as_ref().map(|relocation| relocation.spec(state, backup, then, now)).transpose()?;
     let mut plan = Plan {
         state,
         grants,
@@ -144,7 +144,7 @@ fn source<'a>(asked: &Restore, state: &'a State, grants: &Grants) -> Result<&'a 
             short.into_iter().flat_map(|short| [Lookup::VmName(short.clone()), Lookup::Alias(short)]);
         let named = lookups.chain(vm.parse().map(Lookup::VmName)).flat_map(|lookup| state.lookup(lookup));
         let seen = own.chain(named).filter(|backup| sees(state, grants, Kind::Backup, backup.metadata.uid.0));
-        return newest(vm, now, seen).ok_or_else(|| {
+        return newest(vm, now, seen.filter(|backup| !state.is_outdated(backup))).ok_or_else(|| {
             let message =
                 format!("VM {vm} has no backup that can be restored; `dunlin vm backups` lists all backups");
             Fault::new(ErrorCode::NotFound, message)

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dunlin_model::recovery_plan::SiteAction;
 use dunlin_model::task::{Act, Task};
 use dunlin_model::{ErrorCode, Fault, TaskId};
 use tokio::time::Instant;
@@ -163,7 +164,10 @@ async fn clean_up_ended(node: Arc<Node>, term: u64) {
 async fn end(steps: &Steps, result: &Result<String, Stop>) -> Result<(), Fault> {
     match steps.task.spec.act {
         Act::Selftest(_) => selftest::end(steps, result).await,
-        Act::Site(_) if matches!(result, Err(Stop::Cancelled)) => {
+        Act::Site(ref request)
+            if matches!(request.action, SiteAction::Planned | SiteAction::Forced)
+                && matches!(result, Err(Stop::Cancelled)) =>
+        {
             steps
                 .progress(
                     dunlin_model::task::TaskPhase::Cancelled,

@@ -2,6 +2,7 @@
 
 use dunlin_model::host::HostPhase;
 use dunlin_model::recovery_plan::RecoveryPlan;
+use dunlin_state::site_records::Bar;
 use dunlin_state::{SITE_VMS_MAX, State};
 
 use super::{Finding, Grade, say};
@@ -21,6 +22,18 @@ pub(super) fn sites(state: &State, found: &mut Vec<Finding>) {
                 "back the others up to a second pool",
             );
         }
+        for vm in sites.claimed().into_iter().filter_map(|vm| state.vm(vm)) {
+            if let Some(Bar::Requested(site, _)) =
+                sites.bar(pool, vm.metadata.uid).filter(|_| !pool.spec.follow)
+            {
+                let what = format!("cannot run while cluster {} requests it", site.name);
+                let advice = format!(
+                    "if that site has given up: `dunlin site failback {name} {} --force`",
+                    vm.metadata.name
+                );
+                say(found, Grade::Warning, "vm", &format!("VM {}", vm.metadata.name), what, &advice);
+            }
+        }
         let hosts = state.hosts().filter(|host| host.status.phase == HostPhase::Up);
         let mut reports = hosts.filter_map(|host| host.status.capabilities.sites.get(name));
         if let Some(report) = reports.find(|report| !report.problem.is_empty()) {
@@ -32,9 +45,14 @@ pub(super) fn sites(state: &State, found: &mut Vec<Finding>) {
     for vm in state.vms() {
         let mut stalled = vm.status.fills.iter().filter(|(_, fill)| !fill.progress.problem.is_empty());
         if let Some((disk, fill)) = stalled.next() {
-            let what =
-                format!("cannot read disk {disk} from backup {}: {}", fill.from.name, fill.progress.problem);
-            let advice = "restore access to the backup: the copy and the guest then go on";
+            let what = format!(
+                "disk {disk} cannot be filled from backup {}: {}",
+                fill.from.name, fill.progress.problem
+            );
+            let advice = &format!(
+                "remove that cause: the copy and the guest then go on. If data of the backup is lost for good, `dunlin vm skip-damage {}` puts zeros in its place",
+                vm.metadata.name
+            );
             say(found, Grade::Error, "vm", &format!("VM {}", vm.metadata.name), what, advice);
         }
     }

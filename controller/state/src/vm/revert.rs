@@ -75,6 +75,9 @@ pub(crate) fn begin(
     refuse_unusable(&snapshot, name)?;
     refuse_lost(draft.state, &snapshot)?;
     refuse_unsettled(draft.state, &vm)?;
+    if snapshot.spec.memory {
+        draft.state.refuse_claimed(&vm)?;
+    }
     if let Some(then) = &snapshot.status.vm_spec {
         let Plan { spec, notes, refusal, .. } = plan(draft.state, &vm, &snapshot, then);
         if let Some(refusal) = refusal {

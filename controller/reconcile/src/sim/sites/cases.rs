@@ -6,10 +6,10 @@ use dunlin_model::recovery_plan::SiteAction;
 use dunlin_model::task::{Act, TaskPhase};
 use dunlin_model::vm::{Power, VmPhase};
 use dunlin_model::{Kind, VmId};
-use dunlin_state::Write;
 use dunlin_state::command::ObjectWrite;
+use dunlin_state::{Command, Stamp, Write, apply};
 
-use super::{Link, POOL, Pair, Site, vms};
+use super::{Link, POOL, Pair, Site, World, vms};
 
 /// Number of ticks within which anything happens that waits for no time limit: a scheduled backup takes the longest.
 const SOON_TICKS: u32 = 400;
@@ -113,6 +113,26 @@ fn a_forced_failback_ignores_the_backups_of_an_earlier_stay() {
 }
 
 #[test]
+fn a_restored_site_ignores_the_backups_from_before_a_stay_that_it_has_forgotten() {
+    let mut pair = Pair::protected();
+    let forgetful = pair.sites[1].world.state.clone();
+    pair.take_over(1, SiteAction::Planned);
+    pair.until_backed_up(1);
+    pair.take_over(0, SiteAction::Planned);
+    pair.until("the second site knows", |sites| sites[1].world.state.site_bar(vm()).is_some());
+
+    let World { state: present, now, .. } = &pair.sites[1].world;
+    let (keeper, mut restored) = (pair.sites[1].pool().status.keeper.unwrap(), forgetful);
+    let capabilities = present.host(keeper).unwrap().status.capabilities.clone().into_inner();
+    let session = restored.host(keeper).unwrap().status.session;
+    let stamp = Stamp { index: restored.index() + 1, time: dunlin_model::Timestamp(*now) };
+    apply(&mut restored, &stamp, &Command::SetCapabilities { host: keeper, session, capabilities }).unwrap();
+    let sites = restored.sites_in(POOL).unwrap();
+    assert_eq!(sites.held(vm()), 1);
+    assert!(sites.taken[&vm()] >= pair.sites[1].sites().taken[&vm()]);
+}
+
+#[test]
 fn the_last_backup_of_a_lost_site_is_listed_again_after_a_failure() {
     let mut pair = Pair::protected();
     pair.settle();
@@ -183,4 +203,42 @@ fn a_vm_runs_twice_until_the_site_that_was_cut_off_reaches_the_pool() {
     pair.until("it runs twice", |sites| sites.iter().all(|site| site.runs(vm())));
     pair.sites[0].link = Link::Up;
     pair.until("it runs once", |[first, second]| !first.runs(vm()) && second.runs(vm()));
+}
+
+#[test]
+fn a_site_that_returns_makes_no_backup_of_a_vm_that_it_has_lost() {
+    let mut pair = Pair::protected();
+    pair.cut_power(0);
+    pair.take_over(1, SiteAction::Forced);
+    (0..SOON_TICKS).for_each(|_| pair.tick());
+    let since = dunlin_model::Timestamp(pair.sites[0].world.now);
+    pair.restore_power(0);
+    pair.sites[0].link = Link::Up;
+    pair.sites[0].world.calm();
+    (0..SOON_TICKS).for_each(|_| pair.tick());
+    let mut backups = pair.sites[0].world.state.backups_of(vm());
+    assert!(!backups.any(|one| one.metadata.created >= since && one.status.site.is_none()));
+}
+
+#[test]
+fn a_site_keeps_to_the_pool_until_its_request_is_withdrawn_there() {
+    let mut pair = Pair::protected();
+    let leave = |pair: &mut Pair| {
+        let mut pool = pair.sites[1].pool().clone();
+        pool.spec.failover = false;
+        pair.write(1, Write::Object(ObjectWrite::Update { uid: POOL.0, object: Box::new(pool.into()) }))
+    };
+    pair.order(1, Some(vm()), SiteAction::Planned);
+    pair.until("it is requested", |sites| sites[0].world.state.site_bar(vm()).is_some());
+    let uid = pair.sites[1].failover_task().unwrap();
+    pair.write(1, Write::CancelTask { uid });
+    assert!((0..SOON_TICKS).any(|_| {
+        pair.tick();
+        leave(&mut pair)
+    }));
+    for _ in 0..SOON_TICKS / 10 {
+        pair.sites[0].world.tick(super::TICK_MS);
+        pair.use_pool(0);
+    }
+    assert_eq!(pair.sites[0].world.state.site_bar(vm()), None);
 }

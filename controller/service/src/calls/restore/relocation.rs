@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use dunlin_model::backup::Backup;
-use dunlin_model::local_pool::is_local;
+use dunlin_model::local_pool::{is_local, local_pool};
 use dunlin_model::pool_kind::PoolVerb;
-use dunlin_model::vm::{Nic, NicNetwork, Vm, VmSpec};
+use dunlin_model::vm::{Disk, Nic, NicNetwork, Vm, VmSpec};
 use dunlin_model::{ErrorCode, Fault, Labels, Name, VmId};
 use dunlin_state::{State, Write};
 
@@ -38,6 +38,10 @@ fn refusal(message: String) -> Fault {
     Fault::new(ErrorCode::WrongState, message)
 }
 
+fn earlier_disk<'a>(here: Option<&'a VmSpec>, disk: &Disk) -> Option<&'a Disk> {
+    here?.disks.iter().find(|had| had.stem() == disk.stem())
+}
+
 impl Relocation {
     /// The spec in the backup, as if it were of this site. A VM that was here before gets the networks and pools that it had.
     pub(super) fn spec(
@@ -56,27 +60,32 @@ impl Relocation {
                 then.project, vm.spec.project
             )));
         }
-        let (mut spec, here) = (then.clone(), now.map(|vm| &vm.spec));
+        let (mut spec, here) = (then.clone(), now.map(|vm| &*vm.spec));
+        let maps = self.with_earlier_places(then, here);
+        let has_plan = state.pool_named(&backup.spec.pool).is_some_and(|pool| pool.spec.follow);
+        let missing = |what: String| {
+            refusal(format!(
+                "there is no {what} here; create it{}",
+                if has_plan { ", or map it in the plan" } else { "" }
+            ))
+        };
         for disk in &mut spec.disks {
-            let had =
-                here.and_then(|here| here.disks.iter().find(|had| had.stem() == disk.stem() && had.is_own()));
-            let there = disk.pool.clone().unwrap_or_else(dunlin_model::local_pool::local_pool);
-            let pool = had.map_or_else(
-                || Some(self.pools.get(&there).unwrap_or(&there).clone()),
-                |had| had.pool.clone(),
-            );
+            let there = disk.pool.clone().unwrap_or_else(local_pool);
+            let mapped = || Some(maps.pools.get(&there).unwrap_or(&there).clone());
+            let pool = earlier_disk(here, disk)
+                .filter(|had| had.is_own())
+                .map_or_else(mapped, |had| had.pool.clone());
             disk.pool = pool.filter(|pool| !is_local(pool));
             let is_usable =
                 |pool: &&Name| state.pool_named(pool).is_some_and(|pool| pool.spec.can(PoolVerb::Disks));
             let is_needed = disk.is_own() && backup.status.disks.contains_key(&disk.name);
             if let Some(pool) = disk.pool.as_ref().filter(|pool| is_needed && !is_usable(pool)) {
-                return Err(refusal(format!(
-                    "there is no pool {pool} for its disks here; create it, or map it in the plan"
-                )));
+                return Err(missing(format!("pool {pool} for its disks")));
             }
         }
         for (index, nic) in spec.nics.iter_mut().enumerate() {
-            self.connect(state, nic, here.and_then(|here| here.nics.get(index)))?;
+            maps.connect(state, nic, here.and_then(|here| here.nics.get(index)))
+                .map_err(|name| missing(format!("network {name}")))?;
         }
         match self.purpose {
             Purpose::Failover => {}
@@ -89,12 +98,35 @@ impl Relocation {
             }
         }
         spec.ha.iter_mut().for_each(|ha| {
-            ha.lease_pool = ha.lease_pool.take().map(|pool| self.pools.get(&pool).cloned().unwrap_or(pool));
+            ha.lease_pool = ha.lease_pool.take().map(|pool| maps.pools.get(&pool).cloned().unwrap_or(pool));
         });
         Ok(spec)
     }
 
-    fn connect(&self, state: &State, nic: &mut Nic, had: Option<&Nic>) -> Result<(), Fault> {
+    /// Adds to the maps where the VM's disks and NICs were here. A failback has no other maps for what is new or was a volume.
+    fn with_earlier_places(&self, then: &VmSpec, here: Option<&VmSpec>) -> Self {
+        let mut maps = self.clone();
+        let pool_of = |disk: &Disk| disk.pool.clone().unwrap_or_else(local_pool);
+        // Own disks come first, since the pool of a volume may take no disks.
+        let mut disks =
+            Vec::from_iter(then.disks.iter().filter_map(|disk| Some((disk, earlier_disk(here, disk)?))));
+        disks.sort_by_key(|(_, had)| !had.is_own());
+        let pools = disks.into_iter().map(|(disk, had)| (pool_of(disk), pool_of(had)));
+        let lease_pool = |spec: &VmSpec| spec.ha.as_ref()?.lease_pool.clone();
+        for (there, here) in pools.chain(lease_pool(then).zip(here.and_then(lease_pool))) {
+            maps.pools.entry(there).or_insert(here);
+        }
+        for nic in &then.nics {
+            let had = here.and_then(|here| here.nics.iter().find(|had| had.mac == nic.mac));
+            if let Some((there, here)) = nic.network_name().zip(had.and_then(Nic::network_name)) {
+                maps.networks.entry(there.clone()).or_insert_with(|| here.clone());
+            }
+        }
+        maps
+    }
+
+    /// Fails with the name of a network that this site lacks.
+    fn connect(&self, state: &State, nic: &mut Nic, had: Option<&Nic>) -> Result<(), Name> {
         if let Purpose::Drill(_, network) = &self.purpose {
             // A MAC address in use would be taken from a real failover.
             *nic = Nic { model: nic.model, network: NicNetwork::Network(network.clone()), ..Nic::default() };
@@ -105,9 +137,7 @@ impl Relocation {
         } else if let NicNetwork::Network(network) = &mut nic.network {
             *network = self.networks.get(network).unwrap_or(network).clone();
             if state.network_named(network).is_none() {
-                return Err(refusal(format!(
-                    "there is no network {network} here; create it, or map it in the plan"
-                )));
+                return Err(network.clone());
             }
         }
         Ok(())

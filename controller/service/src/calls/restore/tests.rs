@@ -1,5 +1,7 @@
 //! Tests of restores, on a state without a controller around it.
 
+mod relocation;
+
 use dunlin_model::backup::BackupFigures;
 use dunlin_model::vm::{Boot, Disk, DiskFormat, DiskSource, MachineType, VncPort};
 use dunlin_model::{ClusterId, HostId, ImageId, Role, TaskId, Timestamp, document};

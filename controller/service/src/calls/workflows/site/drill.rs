@@ -105,14 +105,11 @@ pub(in super::super) fn is_left(steps: &Steps) -> bool {
     copies(steps, &view).next().is_some() || !own_networks(steps, &view).is_empty()
 }
 
-/// Deletes the copies and their networks. It is repeated until it succeeds. What somebody protects or uses by now is left to them.
+/// Deletes the copies and their networks. It is repeated until it succeeds. A network that somebody uses by now is left to them.
 pub(in super::super) async fn clean_up(steps: &Steps) -> Result<(), Fault> {
     let (view, caller) =
         (steps.node.replica.read(), Caller { subject: Ok(Subject::Everything), ..steps.caller.clone() });
-    let vms: Vec<_> = copies(steps, &view)
-        .filter(|vm| !vm.spec.protected)
-        .map(|vm| (vm.metadata.uid.0, vm.status.phase))
-        .collect();
+    let vms: Vec<_> = copies(steps, &view).map(|vm| (vm.metadata.uid.0, vm.status.phase)).collect();
     let networks = own_networks(steps, &view);
     drop(view);
     let delete = async |kind, uid: Uuid| {

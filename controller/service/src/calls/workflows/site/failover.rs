@@ -49,14 +49,11 @@ pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Sto
     drop(view);
     let (vms, is_forced) = (waiting.iter().map(|(_, vm)| *vm).collect(), scope.action == SiteAction::Forced);
     steps.propose(Command::Site(SiteChange::Request { pool, task, vms, is_forced })).await?;
-    let (all, mut last_news) = (waiting.len(), Instant::now());
+    let (all, began, mut last_news) = (waiting.len(), Instant::now(), Instant::now());
     while !waiting.is_empty() {
         steps.check_cancelled()?;
         steps
-            .report(
-                50 * (all - waiting.len()) / all,
-                &format!("waiting for the other site to give up {} VMs", waiting.len()),
-            )
+            .report(50 * (all - waiting.len()) / all, &waiting_message(waiting.len(), began.elapsed()))
             .await;
         for (index, vm) in std::mem::take(&mut waiting) {
             let standing = standing(&steps.node.replica.read(), scope, vm, steps.node.time.now());
@@ -84,6 +81,13 @@ pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Sto
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     start_all(steps, &mut rows, taken, |vm| vm.status.phase == VmPhase::Running).await.map(|()| rows)
+}
+
+/// A site that is lost in the middle of a handover looks like one that makes a large backup, so only the admin can end the wait.
+fn waiting_message(vms: usize, waited: Duration) -> String {
+    let remedy =
+        if waited > SILENCE_LIMIT { "; if that site is lost, cancel this task and use --force" } else { "" };
+    format!("waiting for the other site to give up {vms} VMs{remedy}")
 }
 
 fn was_on(state: &State, scope: &Scope, vm: VmId) -> bool {

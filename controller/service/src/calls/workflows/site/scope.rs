@@ -89,6 +89,7 @@ impl Scope {
         if let Some(unknown) = request.vms.iter().find(|wanted| vms.iter().all(|(_, name)| name != *wanted)) {
             let allowed =
                 if plan.is_some() { "VMs of the plan" } else { "VMs that another site has taken over" };
+            let allowed = format!("{allowed}, as the first site's `dunlin vm list` names them");
             return Err(Invalid::new("vms", format!("{unknown} is not among them"), allowed).into());
         }
         vms.retain(|(_, name)| request.vms.is_empty() || request.vms.contains(name));
