@@ -116,7 +116,7 @@ pub struct SitesSeen {
     /// The sequence number of each other cluster's record. None: this agent has never been able to read them.
     pub sequences: Option<BTreeMap<ClusterId, u64>>,
     /// All records, from the host that writes this cluster's. It reads them after it has written that.
-    #[schemars(with = "Vec<serde_json::Value>")]
+    #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
     pub records: Vec<Shared<SiteRecord>>,
     /// How far the clock of that host is ahead of that of the storage, s.
     pub ahead_s: i64,

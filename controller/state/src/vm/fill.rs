@@ -37,10 +37,12 @@ pub(crate) fn recover(draft: &mut Draft, vm: &mut Vm, fills: &BTreeMap<Name, Fil
     for fill in vm.status.fills.values() {
         let backup = draft.state.backup_of(vm, &fill.from);
         let pool = backup.and_then(|backup| draft.state.pool_named(&backup.spec.pool));
-        match (pool.map(|pool| pool.metadata.uid), fill.hold) {
-            (None, _) => drop(unknown.insert(format!("backup {}, which it needs to start", fill.from.name))),
-            (Some(pool), Some(hold)) => drop(draft.state.holds.insert(hold, (vm.metadata.uid, pool))),
-            (Some(_), None) => {}
+        let Some(pool) = pool.map(|pool| pool.metadata.uid) else {
+            unknown.insert(format!("backup {}, which it needs to start", fill.from.name));
+            continue;
+        };
+        if let Some(hold) = fill.hold {
+            draft.state.holds.insert(hold, (vm.metadata.uid, pool));
         }
     }
     unknown
