@@ -97,7 +97,13 @@ fn an_image_is_adopted(ceph: &Ceph, fleet: &Fleet) -> anyhow::Result<()> {
         r#"ceph auth caps client.dunlin-qemu mon 'profile rbd' \
             osd 'profile rbd pool=vms namespace=dunlin, profile rbd-read-only pool=vms namespace=""'"#,
     )?;
-    fleet.line(&format!("{adopt} vm-100-disk-0"))?;
+    // Ceph may still list a client of the refused attempt as a watcher.
+    eventually("the image is not open", NOTICE_LIMIT, || {
+        match fleet.line(&format!("{adopt} vm-100-disk-0")) {
+            Err(error) if format!("{error:#}").contains("is open") => Err(format!("{error:#}")),
+            other => Ok(other),
+        }
+    })??;
     assert_eq!(fleet.json(&["volume", "usage", "data"])?, json!({"size_bytes": 16 << 20, "used_bytes": 0}));
     fleet.line("vm create heir --memory 32 --disk volume=data --start --wait")?;
     fleet.line("vm delete heir --wait")?;
