@@ -89,7 +89,7 @@ impl Plain for Pool {
         backups::refuse_change(state, stored, self)?;
         ownership::refuse_change(stored, self)?;
         if !self.spec.failover {
-            crate::site::leaving::refuse_silence(state, stored)?;
+            crate::site_records::leaving::refuse_silence(state, stored)?;
         }
         if self.spec.remove_directory && !stored.spec.remove_directory {
             unused(state, stored, "remove the directory of")?;
@@ -142,7 +142,7 @@ pub(crate) fn refuse_needed(state: &State, pool: &Pool, verb: &str) -> Result<()
         let message = format!("cannot {verb} pool {name}: recovery plan {} uses it", plan.metadata.name);
         return Err(Rejected::new(ErrorCode::InUse, message));
     }
-    crate::site::leaving::refuse_removal(state, pool)?;
+    crate::site_records::leaving::refuse_removal(state, pool)?;
     if let Some(schedule) = backups::copying_schedule(state, name) {
         return Err(Rejected::new(
             ErrorCode::InUse,

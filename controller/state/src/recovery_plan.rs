@@ -44,7 +44,7 @@ impl Plain for RecoveryPlan {
     }
 
     fn may_go(&self, state: &State) -> Result<(), Rejected> {
-        crate::site::leaving::refuse_under_way(state, self.metadata.uid.0)
+        crate::site_records::leaving::refuse_under_way(state, self.metadata.uid.0)
     }
 
     fn changed(&self, draft: &mut Draft<'_>, _: &Self) -> Result<(), Rejected> {

@@ -1,7 +1,5 @@
 //! Changes this cluster's record in a pool that sites share, and takes in what hosts read of the others.
 
-pub(crate) mod leaving;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

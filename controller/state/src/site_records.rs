@@ -1,5 +1,7 @@
 //! What this cluster knows of the sites with which it shares a pool, and which site a VM belongs to.
 
+pub(crate) mod leaving;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::backup::{Backup, BackupPhase};
@@ -13,6 +15,8 @@ use crate::{Rejected, State};
 
 /// How long a forced request waits for a response, ms. A site that can reach the pool reads it several times meanwhile.
 pub const RESPONSE_WAIT_MS: u64 = 20_000;
+/// How far the clocks of two sites may differ without their records showing it, ms.
+const CLOCK_ERROR_MAX_MS: u64 = 10_000;
 
 /// The records in one pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -194,7 +198,10 @@ impl State {
         let is_outdated = |(pool, vm): (&Pool, VmId)| {
             let sites = self.sites_in(pool.metadata.uid).filter(|sites| sites.has(pool, vm))?;
             let taken = sites.own_time(pool, backup.status.site, backup.status.taken?);
-            Some(backup.status.site != sites.holder(pool, vm) && taken > *sites.taken.get(&vm)?)
+            Some(
+                backup.status.site != sites.holder(pool, vm)
+                    && taken.millis_since(*sites.taken.get(&vm)?) > CLOCK_ERROR_MAX_MS,
+            )
         };
         self.pool_named(&backup.spec.pool).zip(backup.status.vm).and_then(is_outdated).unwrap_or(false)
     }

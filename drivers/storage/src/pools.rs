@@ -65,6 +65,9 @@ pub struct PoolOrders {
     pub by_name: Arc<BTreeMap<Name, PoolOrder>>,
 }
 
+/// What the problem of a pool says if another cluster has adopted it.
+pub(crate) const FOREIGN: &str = "belongs to another cluster";
+
 /// What this host knows of storage pools, and of the volumes and backups in them.
 #[derive(Debug, Default)]
 pub struct Pools {
@@ -159,8 +162,7 @@ impl Pools {
 
     /// The store of a pool that another cluster has adopted, only to read the claims of sites. Does no I/O.
     pub fn adopted_store(&self, pool: &Name) -> Option<Store> {
-        let is_foreign =
-            self.seen.borrow().get(pool)?.problem.contains(crate::pool_kinds::directory::marker::FOREIGN);
+        let is_foreign = self.seen.borrow().get(pool)?.problem.contains(FOREIGN);
         let order = self.orders.borrow().by_name.get(pool).filter(|_| is_foreign)?.clone();
         Store::open(&order).ok()
     }

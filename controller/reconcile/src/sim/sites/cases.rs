@@ -242,3 +242,15 @@ fn a_site_keeps_to_the_pool_until_its_request_is_withdrawn_there() {
     }
     assert_eq!(pair.sites[0].world.state.site_bar(vm()), None);
 }
+
+#[test]
+fn a_backup_that_the_first_site_makes_after_a_failover_is_outdated() {
+    let mut pair = Pair::protected();
+    pair.take_over(1, SiteAction::Forced);
+    let state = &pair.sites[1].world.state;
+    let mut backup =
+        state.backups_of(vm()).find(|one| one.status.phase == BackupPhase::Ready).unwrap().clone();
+    assert!(!state.is_outdated(&backup));
+    backup.status.taken = Some(dunlin_model::Timestamp(pair.sites[0].world.now + 60_000));
+    assert!(state.is_outdated(&backup));
+}

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disks::targets;
 use crate::durable;
-use crate::pools::{MARKER, PoolOrders, VOLUMES};
+use crate::pools::{FOREIGN, MARKER, PoolOrders, VOLUMES};
 
 /// The remedy for a marker that is missing.
 pub(crate) const IF_LOST: &str = "If so, `dunlin pool adopt` writes a new one";
@@ -31,9 +31,6 @@ pub(crate) struct Marker {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restored_at: Option<Incarnation>,
 }
-
-/// What the problem of a pool says if another cluster has adopted it.
-pub(crate) const FOREIGN: &str = "belongs to another cluster";
 
 impl Marker {
     /// May the marker of this pool replace it?
