@@ -211,6 +211,7 @@ impl Pair {
             return Err("requested by both");
         }
         failover.waiting.remove(&vm);
+        site.claimed_at_return.remove(&vm);
         if was_on {
             site.world.write(Write::SetPower { uid: vm, power: Power::Running });
         }
