@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use dunlin_model::site_record::{Claim, SiteRecord, SitesSeen};
+use dunlin_model::site_record::{Claim, Inventory, SiteRecord, SitesSeen};
 use dunlin_model::{ClusterId, Name, Shared, VmId};
 use dunlin_storage::backups::{BackupError, Progress, Store, in_background};
 use dunlin_storage::limits::under_way::UnderWay;
@@ -112,8 +112,12 @@ impl Exchange {
         }
         let (sequences, lost) = (Some(self.sequences(&records)), lost_vms(self.cluster, &records));
         let others = records.into_iter().filter(|record| record.cluster != self.cluster);
-        // Every host reports them, so they must be small.
-        let records = others.map(|record| SiteRecord { inventory: None, ..record }.into()).collect();
+        // Every host reports them, so they must be small. An empty inventory still says which cluster owns the pool.
+        let emptied = |record: SiteRecord| SiteRecord {
+            inventory: record.inventory.map(|_| Inventory::default().into()),
+            ..record
+        };
+        let records = others.map(|record| emptied(record).into()).collect();
         Ok((SitesSeen { sequences, records, ..last }, lost))
     }
 

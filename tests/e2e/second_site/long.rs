@@ -130,14 +130,35 @@ fn real_qemu_a_site_that_returns_obeys_the_claims_in_a_pool_that_was_adopted() -
     follow_tutorial(&main, &spare, &folder.path().display().to_string())?;
     main.agent("host-1")?.kill()?;
     spare.line("site failover all --force")?;
+    is_filled(&spare, "web")?;
+    let older = crate::backup::back_up_to(&spare, "offsite")?;
     spare.line("site delete all")?;
     prints(&spare, "pool forget offsite", "VM web has changed sites")?;
     spare.line("pool adopt offsite --wait")?;
+    let newest = crate::backup::back_up_to(&spare, "offsite")?;
+    let cluster = spare.json(&["cluster", "show"])?["metadata"]["uid"].take();
+    let record = folder.path().join("sites").join(cluster.as_str().unwrap_or_default());
+    eventually("the adopter's record has an inventory", NEWS_LIMIT, || {
+        let text = std::fs::read_to_string(&record).map_err(|e| e.to_string())?;
+        if text.contains(r#""inventory":{"#) { Ok(()) } else { Err(text) }
+    })?;
     ensure!(!main.guests(&vm).is_empty(), "it is off already");
     main.up()?;
     prints(&main, "event list", "VmStoppedForSite")?;
     main.wait_phase("web", VmPhase::Stopped, NEWS_LIMIT)?;
-    prints(&main, "vm start web", "it belongs to another site")
+    prints(&main, "vm start web", "it belongs to another site")?;
+
+    spare.processes(&[]).iter().try_for_each(Process::kill)?;
+    main.line("pool adopt offsite --wait")?;
+    [&older, &newest].into_iter().try_for_each(|backup| prints(&main, "vm backups web", backup))?;
+    let forecast = main.line("site failback offsite --dry-run")?;
+    eprintln!(
+        "{older} {newest} {forecast} {} {}",
+        main.line("vm backups web -o json")?,
+        main.line("pool get offsite -o json")?
+    );
+    ensure!(forecast.contains(&newest), "{newest} is the newest backup: {forecast}");
+    Ok(())
 }
 
 #[test]
