@@ -299,6 +299,7 @@ mod long {
         let written = last(&other)?;
         other.line("vm destroy web --wait")?;
         shows(&fleet, &["pool", "list", "-o", "wide"], "pool adopt")?;
+        pool::ready_on(&fleet, "ceph", 0)?;
         fleet.line("pool adopt ceph --wait")?;
         fleet.line("vm start web --wait")?;
         fleet.ticks_in_boot("web", 3)?;
