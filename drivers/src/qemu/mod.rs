@@ -60,6 +60,7 @@ pub(crate) mod kvm;
 mod live;
 mod lost_locks;
 mod machine;
+mod memory_tracking;
 mod moved;
 mod network_disk;
 mod new_disk;

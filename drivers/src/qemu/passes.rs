@@ -10,9 +10,10 @@
 //! QEMU slows down the vCPUs, or the migration is cancelled, or the guest continues at its destination and fetches the rest (post-copy).
 
 use dunlin_model::migration::WhenStuck;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::fault::Fault;
+use super::memory_tracking::Tracking;
 use super::owner::Owner;
 use super::qmp::{Qmp, QmpError};
 
@@ -25,27 +26,6 @@ const RELAX_FROM_PASS: u64 = 3;
 /// The allowed downtime if memory must be copied in one pass, ms. QEMU looks for written pages while the guest runs as soon as the
 /// rest fits into the allowed downtime. Nothing fits into zero, so QEMU sends everything once, stops the guest, and looks then.
 const ONE_PASS_DOWNTIME_MS: u64 = 0;
-/// A capability that came with QEMU 9.0. That release also has the fix for the bug that [`must_copy_once`] describes.
-const REPAIRED_WITH: &str = "mapped-ram";
-
-/// Whether this guest loses writes if QEMU looks more than once for written pages while it runs.
-///
-/// With each look QEMU takes over the dirty bitmap and clears it. Without KVM it must also reset the TLBs of the emulated
-/// CPUs. Otherwise later writes to pages in a TLB are missed, and the destination runs with old contents: programs have
-/// wrong data, and kernels hang or panic. QEMU before 9.0 does not do so for memory whose size is a multiple of 256 KiB. The
-/// first look is harmless, because enabling the bitmap flushes the TLBs after it, and so is the last, because no vCPU runs
-/// any more. Source: QEMU's commit 03bfc2188f06, "physmem: Fix migration dirty bitmap coherency with TCG memory access".
-pub(super) async fn must_copy_once(qmp: &Qmp) -> Result<bool, QmpError> {
-    let kvm = qmp.run("query-kvm", json!({}));
-    let capabilities = qmp.run("query-migrate-capabilities", json!({}));
-    let (kvm, capabilities) = tokio::try_join!(kvm, capabilities)?;
-    Ok(loses_writes(&kvm, &capabilities))
-}
-
-fn loses_writes(kvm: &Value, capabilities: &Value) -> bool {
-    let mut known = capabilities.as_array().into_iter().flatten();
-    kvm["enabled"] != true && !known.any(|capability| capability["capability"] == REPAIRED_WITH)
-}
 
 /// The allowed downtime once `pass` has begun, ms.
 fn downtime_ms(limit_ms: u64, pass: u64) -> u64 {
@@ -55,8 +35,14 @@ fn downtime_ms(limit_ms: u64, pass: u64) -> u64 {
 }
 
 /// The allowed downtime at the beginning of a migration, ms.
-pub(super) async fn first_downtime_ms(qmp: &Qmp, limit_ms: u64) -> Result<u64, QmpError> {
-    Ok(if must_copy_once(qmp).await? { ONE_PASS_DOWNTIME_MS } else { downtime_ms(limit_ms, 0) })
+pub(super) async fn first_downtime_ms(qmp: &Qmp, limit_ms: u64) -> Result<u64, Fault> {
+    match Tracking::of(qmp).await? {
+        Tracking::Sound => Ok(downtime_ms(limit_ms, 0)),
+        Tracking::LosesWrites => Ok(ONE_PASS_DOWNTIME_MS),
+        Tracking::Crashes => Err(Fault::Refused(
+            "without KVM, QEMU would crash over the memory that was added to this VM; shut it down and start it again first".to_owned(),
+        )),
+    }
 }
 
 /// How much vCPUs are slowed down at first, and further with each pass that shows that it was not enough, percent. With QEMU's own
@@ -169,17 +155,5 @@ mod tests {
         check(&[64, 64, 64, 64, 50, 64, 64, 64], false);
         check(&[64, 50, 40, 32, 25, 20, 16, 12], false);
         check(&[64, 300, 64, 50], false);
-    }
-
-    /// Only a guest without KVM, on a QEMU without the fix, is copied in one pass.
-    #[test]
-    fn one_pass_is_for_emulation_before_the_repair() {
-        let tcg = json!({ "enabled": false, "present": true });
-        let kvm = json!({ "enabled": true, "present": true });
-        let old =
-            json!([{ "capability": "xbzrle", "state": false }, { "capability": "events", "state": true }]);
-        let new = json!([{ "capability": "events", "state": true }, { "capability": "mapped-ram", "state": false }]);
-        assert!(loses_writes(&tcg, &old));
-        assert!(!loses_writes(&tcg, &new) && !loses_writes(&kvm, &old) && !loses_writes(&kvm, &new));
     }
 }

@@ -36,11 +36,11 @@ fn waits_for_restart(fleet: &Fleet, flags: &str, reason: &str) -> anyhow::Result
 #[test]
 fn real_qemu_a_guest_grows_migrates_and_shrinks() -> anyhow::Result<()> {
     let fleet = boot("--max-cpus 4 --max-memory 1G --accel tcg")?;
-    has_after(&fleet, "vm set web --cpus 2 --memory 256; vm set web --memory 512", 2, 4)?;
+    has_after(&fleet, "vm set web --cpus 2 --memory 384; vm set web --memory 512", 2, 4)?;
     // The first DIMM leaves a gap in the addresses.
-    has_after(&fleet, "vm set web --memory 384; vm migrate web", 2, 3)?;
+    has_after(&fleet, "vm set web --memory 256; vm migrate web", 2, 2)?;
     waits_for_restart(&fleet, "--cpus 1", "an emulated vCPU cannot be removed")?;
-    has_after(&fleet, "vm save web; vm start web", 2, 3)?;
+    has_after(&fleet, "vm save web; vm start web", 2, 2)?;
     assert_eq!(fleet.vm("web")?.status.pending, ["cpus"]);
     has_after(&fleet, "vm set web --cpus 2 --memory 128", 2, 1)
 }
@@ -122,5 +122,16 @@ mod long {
             has_after(&fleet, "vm destroy web; vm start web", 2, 1)?;
         }
         Ok(())
+    }
+
+    /// QEMU 9.0 and later would crash.
+    #[test]
+    fn real_qemu_an_emulated_guest_survives_the_migration_of_a_large_dimm() -> anyhow::Result<()> {
+        let fleet = boot("--max-memory 1G --accel tcg")?;
+        has_after(&fleet, "vm set web --memory 384", 1, 3)?;
+        let output = fleet.run(&["vm", "migrate", "web", "--wait"])?;
+        ensure!(output.status == 0 || output.stderr.contains("start it again first"), "{}", output.stderr);
+        ensure!(fleet.vm("web")?.status.restarts == 0 && !fleet.line("vm logs web")?.contains("boot 2 "));
+        has_after(&fleet, "vm shutdown web; vm start web; vm migrate web", 1, 3)
     }
 }

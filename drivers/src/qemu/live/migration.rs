@@ -7,6 +7,7 @@ use dunlin_model::migration::{Endpoint, MigrationLimits};
 use super::{Fleet, close, slow};
 use crate::error::DriverErrorKind;
 use crate::hypervisor::{Hypervisor, Launch, LaunchMode, Run, Send, Terms};
+use crate::qemu::memory_tracking::Tracking;
 
 /// Number of connections from this machine to this port.
 fn connections_to(port: u16) -> usize {
@@ -151,7 +152,7 @@ mod long {
         let (qmp, _) = crate::qemu::qmp::Qmp::connect(&path, deadline).await.expect("monitor");
         let told = qmp.run("query-migrate", serde_json::json!({})).await.expect("told");
         let looks = told["ram"]["dirty-sync-count"].as_u64().expect("a count");
-        let once = crate::qemu::passes::must_copy_once(&qmp).await.expect("known");
+        let once = Tracking::of(&qmp).await.expect("known") == Tracking::LosesWrites;
         assert!(if once { looks == 2 } else { looks >= 2 }, "{once}: {told}");
         drop(qmp);
         let a = fleet.driver("a");
