@@ -26,7 +26,8 @@ fn real_qemu_rules_are_in_force_before_a_restarted_guest_boots() -> anyhow::Resu
     fleet.wait_address("db")?;
     shows(&fleet, "ha forecast -o json", "bound_s")?;
 
-    let mut pings = command_beside(neighbour, "exec ping -q -i 0.02 -w 200 10.78.0.50").spawn()?;
+    // With a deadline in place of a count, ping would end at the first "host unreachable".
+    let mut pings = command_beside(neighbour, "exec ping -q -i 0.02 -c 10000 10.78.0.50").spawn()?;
     let daemons = [fleet.agent(host.as_str())?, fleet.lease_daemon(host.as_str())?];
     daemons.iter().chain(&fleet.guests(&fleet.vm("db")?)).try_for_each(Process::kill)?;
     eventually("a restart", BOOT_LIMIT, || {
