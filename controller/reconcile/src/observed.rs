@@ -317,6 +317,7 @@ impl Observed {
 fn counts_as(a: &ObservedVm, b: &ObservedVm) -> bool {
     a.incarnation == b.incarnation
         && a.has_volumes == b.has_volumes
+        && a.saved == b.saved
         && discriminant(&a.process) == discriminant(&b.process)
         && a.receive == b.receive
         && a.name == b.name

@@ -343,7 +343,7 @@ impl World {
             let sent = link.sent.as_ref();
             let untold = |new: &DesiredSet| sent.is_none_or(|sent| desired::is_news(&self.state, sent, new));
             if new.as_ref().is_some_and(untold) {
-                self.fail(&format!("at rest, and {host} was not told everything"));
+                self.fail(&format!("at rest, and {host} was not told everything: {sent:#?} is not {new:#?}"));
             }
         }
         if let Some(migration) = self.state.active_migrations().next() {
