@@ -134,14 +134,19 @@ impl Plain for Pool {
     }
 }
 
+/// A recovery plan needs its pool to stay a followed one.
+pub(crate) fn refuse_planned(state: &State, name: &Name, verb: &str) -> Result<(), Rejected> {
+    state.recovery_plans().find(|plan| plan.spec.pool == *name).map_or(Ok(()), |plan| {
+        let message = format!("cannot {verb} pool {name}: recovery plan {} uses it", plan.metadata.name);
+        Err(Rejected::new(ErrorCode::InUse, message))
+    })
+}
+
 /// Refuses to remove a pool that the cluster itself needs.
 pub(crate) fn refuse_needed(state: &State, pool: &Pool, verb: &str) -> Result<(), Rejected> {
     local::refuse_deleted(pool)?;
     let name = &pool.metadata.name;
-    if let Some(plan) = state.recovery_plans().find(|plan| plan.spec.pool == *name) {
-        let message = format!("cannot {verb} pool {name}: recovery plan {} uses it", plan.metadata.name);
-        return Err(Rejected::new(ErrorCode::InUse, message));
-    }
+    refuse_planned(state, name, verb)?;
     crate::site_records::leaving::refuse_removal(state, pool)?;
     if let Some(schedule) = backups::copying_schedule(state, name) {
         return Err(Rejected::new(

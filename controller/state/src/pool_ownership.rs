@@ -50,6 +50,7 @@ fn adopt(draft: &mut Draft, mut pool: Pool) -> Result<String, Rejected> {
     if pool.spec.maintenance || pool.spec.remove_directory {
         return refuse("it is in maintenance, or its directory is being removed");
     }
+    pool::refuse_planned(draft.state, name, "adopt")?;
     // A second marker on other storage under the same path would split the pool.
     if let Some(host) = draft.state.hosts().find(|host| !pool.spec.follow && draft.state.has_pool(host, name))
     {

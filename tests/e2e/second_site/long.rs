@@ -132,6 +132,7 @@ fn real_qemu_a_site_that_returns_obeys_the_claims_in_a_pool_that_was_adopted() -
     spare.line("site failover all --force")?;
     is_filled(&spare, "web")?;
     let older = crate::backup::back_up_to(&spare, "offsite")?;
+    prints(&spare, "pool adopt offsite", "recovery plan all uses it")?;
     spare.line("site delete all")?;
     prints(&spare, "pool forget offsite", "VM web has changed sites")?;
     spare.line("pool adopt offsite --wait")?;
@@ -152,11 +153,6 @@ fn real_qemu_a_site_that_returns_obeys_the_claims_in_a_pool_that_was_adopted() -
     main.line("pool adopt offsite --wait")?;
     [&older, &newest].into_iter().try_for_each(|backup| prints(&main, "vm backups web", backup))?;
     let forecast = main.line("site failback offsite --dry-run")?;
-    eprintln!(
-        "{older} {newest} {forecast} {} {}",
-        main.line("vm backups web -o json")?,
-        main.line("pool get offsite -o json")?
-    );
     ensure!(forecast.contains(&newest), "{newest} is the newest backup: {forecast}");
     Ok(())
 }
