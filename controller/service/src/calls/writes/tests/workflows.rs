@@ -201,10 +201,11 @@ pub(super) fn back_up(turn: &mut Turn<'_>) -> Done {
     create_backup(turn, &json!({"vm_name": vm.metadata.name, "pool": "p2", "copy_of": original.name()}))
 }
 
-/// One that `expires` replaces the earlier ones that do.
+/// One that `expires` replaces the earlier ones that do. Any backup also ends those that were replaced while a disk still needed them.
 pub(super) fn back_up_vm(turn: &mut Turn<'_>, vm: &Vm, expires: bool) -> Done {
-    let replaced =
-        turn.site.state.backups_of(vm.metadata.uid).filter(|earlier| expires && earlier.spec.expires);
+    let expiring = || turn.site.state.backups_of(vm.metadata.uid).filter(|earlier| earlier.spec.expires);
+    let newest = expiring().filter_map(|earlier| earlier.status.taken).max();
+    let replaced = expiring().filter(|earlier| expires || earlier.status.taken < newest);
     turn.step.named.extend(replaced.map(|earlier| earlier.metadata.uid.0));
     create_backup(turn, &json!({"vm_name": vm.metadata.name, "pool": "nas", "expires": expires}))
 }
