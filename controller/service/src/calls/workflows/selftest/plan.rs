@@ -196,6 +196,10 @@ impl<'a> Place<'a> {
         let step = self.step(check, None);
         let remedy = format!("install {package} on {}, and restart its agent", self.host.metadata.name);
         let missing = Verdict::skipped("it is not installed; Windows 11 needs it").with_remedy(remedy);
+        // Such a QEMU has not told what it has.
+        if self.driver.accels.iter().all(|probe| !probe.usable) {
+            return self.job(step.failed("QEMU cannot run guests; `dunlin driver list` says why"));
+        }
         if check == Check::Tpm && self.driver.gaps.contains(Gap::Swtpm.as_str()) {
             return self.job(step.failed("swtpm is installed, but does not work; the agent's log says why"));
         }
