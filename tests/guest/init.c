@@ -132,5 +132,5 @@ int main(void)
     if (cmdline_value(cmdline, "tick.burn=", flag, sizeof flag))
         burn();
     ring_open(&ring, cmdline_value(cmdline, "tick.disk=", disk, sizeof disk));
-    tick_forever(&ring, console, load_the_rest());
+    tick_forever(&ring, console, load_the_rest(), cmdline_value(cmdline, "tick.slow=", flag, sizeof flag) != NULL);
 }

@@ -47,6 +47,7 @@
 #include <unistd.h>
 
 #define TICK_MS 100
+#define SLOW_TICK_S 5
 /* Jitter of an emulated guest reaches 16 ms on a busy host. */
 #define STOPPED_MS_MIN 20
 #define DIRTY_STEP_MS 10
@@ -236,9 +237,10 @@ static void read_rtc(void)
     last_rtc_ms = rtc_ms;
 }
 
-static void open_clocks(void)
+static void open_clocks(int slow)
 {
-    struct itimerspec every = {.it_interval.tv_nsec = TICK_MS * 1000000, .it_value.tv_nsec = 1};
+    struct itimerspec every = {.it_interval = slow ? (struct timespec){.tv_sec = SLOW_TICK_S} : (struct timespec){.tv_nsec = TICK_MS * 1000000},
+                               .it_value.tv_nsec = 1};
     polls[POLL_TIMER].fd = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC);
     timerfd_settime(polls[POLL_TIMER].fd, 0, &every, NULL);
     polls[POLL_RTC].fd = open("/dev/rtc0", O_RDONLY | O_NONBLOCK | O_CLOEXEC);
@@ -246,7 +248,7 @@ static void open_clocks(void)
         ioctl(polls[POLL_RTC].fd, RTC_UIE_ON, 0);
 }
 
-void tick_forever(struct ring *the_ring, int console, pid_t late)
+void tick_forever(struct ring *the_ring, int console, pid_t late, int slow)
 {
     ring = the_ring;
     late_child = late;
@@ -255,7 +257,7 @@ void tick_forever(struct ring *the_ring, int console, pid_t late)
     printf("boot %llu resume-at %llu disk=%s slots=%llu name=%s\n", (unsigned long long)ring->boot,
            (unsigned long long)ring->next_seq, ring->disk, (unsigned long long)ring->slots, ring->name);
     polls[POLL_CONSOLE].fd = console;
-    open_clocks();
+    open_clocks(slow);
     for (;;) {
         uint64_t expired;
         poll(polls, POLL_COUNT, -1);
