@@ -3,7 +3,7 @@
 //! Many have a certificate that they have signed themselves, without their address and perhaps long expired. So a certificate that the
 //! user has given is trusted as it is, beside those that it has issued.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -12,13 +12,15 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
 use crate::tls::provider;
-use crate::{PkiError, pem_certificates};
+use crate::{PkiError, fingerprint, pem_certificates};
 
 /// Which certificates a server outside of the cluster may present.
 #[derive(Debug)]
 pub struct OutsideTrust {
-    pinned: Vec<CertificateDer<'static>>,
-    authorities: Arc<dyn ServerCertVerifier>,
+    /// Fingerprints.
+    pinned: Vec<String>,
+    authorities: Option<Arc<dyn ServerCertVerifier>>,
+    refused: Arc<OnceLock<String>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -35,7 +37,20 @@ impl OutsideTrust {
                 PkiError::Unreadable { what: "ca", problem: "it has no PEM certificate".to_owned() }
             })?
         };
-        Ok(Self { pinned, authorities, algorithms: provider().signature_verification_algorithms })
+        Ok(Self { authorities: Some(authorities), ..Self::only(pinned.iter().map(fingerprint).collect()) })
+    }
+
+    /// Trusts only the certificates with these [fingerprints](fingerprint).
+    #[must_use]
+    pub fn only(pinned: Vec<String>) -> Self {
+        let algorithms = provider().signature_verification_algorithms;
+        Self { pinned, authorities: None, refused: Arc::default(), algorithms }
+    }
+
+    /// Gets the fingerprint of the first certificate that is refused, so that a user can compare and pin it.
+    #[must_use]
+    pub fn refused(&self) -> Arc<OnceLock<String>> {
+        Arc::clone(&self.refused)
     }
 
     /// Settings for a client that checks its server in the handshake.
@@ -62,10 +77,13 @@ impl ServerCertVerifier for OutsideTrust {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.pinned.iter().any(|pinned| pinned.as_ref() == leaf.as_ref()) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        self.authorities.verify_server_cert(leaf, rest, name, ocsp, now)
+        let presented = fingerprint(leaf);
+        let verified = match &self.authorities {
+            _ if self.pinned.contains(&presented) => Ok(ServerCertVerified::assertion()),
+            Some(authorities) => authorities.verify_server_cert(leaf, rest, name, ocsp, now),
+            None => Err(CertificateError::UnknownIssuer.into()),
+        };
+        verified.inspect_err(|_| drop(self.refused.set(presented)))
     }
 
     fn verify_tls12_signature(
@@ -114,6 +132,11 @@ mod tests {
         trust.check(from_ref(issued.der()), "bmc.test").unwrap();
         trust.check(from_ref(issued.der()), "192.0.2.1").unwrap_err();
         trust.check(&[other.der().clone(), factory.der().clone()], "bmc.test").unwrap_err();
+
+        let trust = OutsideTrust::only(vec![fingerprint(factory.der())]);
+        trust.check(from_ref(factory.der()), "192.0.2.1").unwrap();
+        trust.check(&[issued.der().clone(), factory.der().clone()], "bmc.test").unwrap_err();
+        assert_eq!(trust.refused().get(), Some(&fingerprint(issued.der())));
         OutsideTrust::new("no certificate").unwrap_err();
     }
 }
