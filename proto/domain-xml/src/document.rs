@@ -33,6 +33,15 @@ pub fn with_tree<T>(bytes: &[u8], read: impl FnOnce(roxmltree::Node<'_, '_>) -> 
     Ok(read(parse(scan::first(text.as_ref()).0)?.root_element()))
 }
 
+/// The same for the response of a server, whose length the caller has limited.
+pub fn with_response_tree<T>(
+    text: &str,
+    read: impl FnOnce(roxmltree::Node<'_, '_>) -> T,
+) -> Result<T, XmlError> {
+    scan::bound(text, scan::Namespaces::InEachTag)?;
+    Ok(read(Document::parse(text).map_err(|e| syntax(text, &e))?.root_element()))
+}
+
 fn parse(text: &str) -> Result<Document<'_>, XmlError> {
     let parsing =
         ParsingOptions { allow_dtd: false, nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() };

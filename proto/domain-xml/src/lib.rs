@@ -72,7 +72,7 @@ use thiserror::Error;
 use element::{Import, Reading};
 
 pub use container::{Behind, OS_TYPE as CONTAINER, write_container};
-pub use document::with_tree;
+pub use document::{with_response_tree, with_tree};
 pub use escape::escaped_note;
 pub use names::{nic_target, similar as similar_name};
 pub use remark::{Loss, Remark};

@@ -38,7 +38,7 @@ pub(super) fn check(bytes: &[u8]) -> Result<Cow<'_, str>, XmlError> {
     if let Some(offset) = text.find('\0') {
         return Err(XmlError::Syntax { at: at(&text, offset), reason: "a NUL byte".to_owned() });
     }
-    bound(&text)?;
+    bound(&text, Namespaces::InAll)?;
     Ok(text)
 }
 
@@ -66,8 +66,16 @@ pub(super) fn at(text: &str, offset: usize) -> At {
     At { line: count(before.matches('\n').count()), column: count(column) }
 }
 
+/// Where the declarations of namespaces are counted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Namespaces {
+    InAll,
+    /// Some servers repeat a declaration in every element that uses it.
+    InEachTag,
+}
+
 /// Refuses deep nesting, and tags beyond their limits.
-fn bound(text: &str) -> Result<(), XmlError> {
+pub(super) fn bound(text: &str, counted: Namespaces) -> Result<(), XmlError> {
     let (mut depth, mut namespaces) = (0_usize, 0);
     let mut from = 0;
     while let Some(found) = text.get(from..).and_then(|rest| rest.find('<')) {
@@ -80,6 +88,9 @@ fn bound(text: &str) -> Result<(), XmlError> {
                 }
                 if let Some((what, most)) = excess(&text.as_bytes()[start + 1..end - 1], &mut namespaces) {
                     return Err(XmlError::TooMany { what, most, at: at(text, start) });
+                }
+                if counted == Namespaces::InEachTag {
+                    namespaces = 0;
                 }
                 depth -= usize::from(empty);
                 end
