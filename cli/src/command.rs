@@ -200,6 +200,9 @@ pub(crate) enum Noun {
     /// Be the second site of another cluster: plans, forecasts, drills, failover and failback
     #[command(subcommand)]
     Site(dunlin_commands::verbs::site::SiteVerb),
+    /// Connect to vSphere or oVirt, and see whether its VMs can come to this cluster
+    #[command(subcommand)]
+    Source(dunlin_commands::verbs::source::SourceVerb),
     /// Manage device classes: the GPUs and other PCI and USB devices that VMs can request
     #[command(subcommand)]
     DeviceClass(dunlin_commands::verbs::device_class::DeviceClassVerb),
@@ -285,6 +288,7 @@ impl Noun {
             Self::SecurityGroup(verb) => boxed::security_group(session, verb),
             Self::FloatingAddress(verb) => boxed::floating_address(session, verb),
             Self::Site(verb) => boxed::site(session, verb),
+            Self::Source(verb) => boxed::source(session, verb),
             Self::DeviceClass(verb) => boxed::device_class(session, verb),
             Self::Notifier(verb) => boxed::notifier(session, verb),
             Self::Template(verb) => boxed::template(session, verb),

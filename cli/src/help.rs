@@ -13,7 +13,7 @@ use crate::command::Cli;
 use crate::habits;
 
 const GROUPS: [(&str, &str); 7] = [
-    ("Guests", "vm snapshot template image migration"),
+    ("Guests", "vm snapshot template image migration source"),
     ("Storage and networks", "pool volume site network security-group floating-address"),
     ("Hosts and cluster", "host device-class cluster ha balance driver backup restore simulate"),
     ("Monitoring", "portal doctor selftest top event task explain notifier support-bundle"),

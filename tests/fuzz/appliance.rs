@@ -3,7 +3,9 @@
 use dunlin_appliance::disk::descriptor::Descriptor;
 use dunlin_appliance::disk::qcow2::{Allocation, Layout};
 use dunlin_appliance::disk::{CLUSTER_BYTES, Clusters, DiskError, vma, vmdk};
+use dunlin_appliance::inventory::{ovirt, vsphere};
 use dunlin_appliance::{Options, manifest, uefi};
+use dunlin_model::cluster::ImportTarget;
 use dunlin_model::vm::{MachineType, Uefi, VmSpec};
 use dunlin_tests::vzdump;
 
@@ -144,3 +146,37 @@ fn convert(mut clusters: impl Clusters) -> Result<(), DiskError> {
         .zip(clusters.sizes())
         .try_for_each(|(allocation, bytes)| Layout::new(allocation, bytes).map(drop))
 }
+
+/// Responses of vSphere and oVirt. Each VM gets a valid spec, or a problem.
+pub(crate) const INVENTORIES: Target = Target {
+    name: "inventories",
+    seeds: &[
+        include_bytes!("../../proto/appliance/src/inventory/tests/vsphere.xml"),
+        include_bytes!("../../proto/appliance/src/inventory/tests/ovirt.xml"),
+    ],
+    words: &[
+        "<parent/>",
+        "group-v7",
+        "1000",
+        "%2f",
+        "%",
+        "-1",
+        "4294967295",
+        "18446744073709551615",
+        "0",
+        "é",
+        "[",
+        "]",
+    ],
+    run: |bytes| {
+        let (text, mut vsphere, mut ovirt) =
+            (String::from_utf8_lossy(bytes), vsphere::Reader::default(), ovirt::Reader::default());
+        let results = [vsphere.read_page(&text).is_ok(), ovirt.read(&text).is_ok()];
+        for inventory in [vsphere.inventory, ovirt.inventory] {
+            for vm in inventory.plan(&Options::default(), &[], ImportTarget::NEW) {
+                assert!(vm.spec.map_or(!vm.row.problems.is_empty(), |spec| spec.validate().is_ok()));
+            }
+        }
+        results.contains(&true)
+    },
+};

@@ -69,6 +69,7 @@ pub(crate) const TARGETS: &[Target] = &[
     outside::DOCUMENTS,
     outside::BODY,
     appliance::DESCRIPTORS,
+    appliance::INVENTORIES,
     appliance::FILE_LISTS,
     appliance::STREAMED_VMDK,
     appliance::VZDUMP,

@@ -21,6 +21,7 @@ LEFT_OUT = [
     "add_controller",
     "create_notifier",
     "create_pool",
+    "create_source",
     *(f"{verb}_{kind}" for verb in ("replace", "patch") for kind in ("notifier", "host", "pool", "cluster")),
     "apply_documents",
 ]

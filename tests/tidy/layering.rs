@@ -98,6 +98,11 @@ const LAYERS: &[Layer] = &[
     },
     Layer { name: "dunlin-network", below: &["dunlin-program", "dunlin-model"], outside: Outside::Any },
     Layer {
+        name: "dunlin-source",
+        below: &["dunlin-appliance", "dunlin-model", "dunlin-pki"],
+        outside: Outside::Any,
+    },
+    Layer {
         name: "dunlin-storage",
         below: &["dunlin-program", "dunlin-drivers", "dunlin-model", "dunlin-pki"],
         outside: Outside::Any,
@@ -140,6 +145,8 @@ const LAYERS: &[Layer] = &[
     Layer {
         name: "dunlin-service",
         below: &[
+            "dunlin-appliance",
+            "dunlin-source",
             "dunlin-program",
             "dunlin-history",
             "dunlin-metrics",
@@ -320,7 +327,14 @@ const KEPT: &[(&str, &[&str])] = &[
     ("rustls-webpki", &["dunlin-pki"]),
     (
         "reqwest",
-        &["dunlin-storage", "dunlin-commands", "dunlin-controller", "dunlin-service", "dunlin-tests"],
+        &[
+            "dunlin-source",
+            "dunlin-storage",
+            "dunlin-commands",
+            "dunlin-controller",
+            "dunlin-service",
+            "dunlin-tests",
+        ],
     ),
     ("clap", &["dunlin", "dunlin-commands"]),
     ("comfy-table", &["dunlin-commands"]),

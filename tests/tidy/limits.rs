@@ -20,6 +20,7 @@ const ROWS: &[(&str, &str, &str)] = &[
     ("users", "controller/state/src/rights/people.rs", "USERS_MAX"),
     ("projects, roles and bindings, each", "controller/state/src/rights/policy.rs", "EACH_MAX"),
     ("notifiers", "controller/state/src/notifier.rs", "COUNT_MAX"),
+    ("sources", "controller/state/src/source.rs", "COUNT_MAX"),
     ("disks of a VM", "proto/model/src/vm/spec.rs", "DISKS_MAX"),
     ("NICs of a VM", "proto/model/src/vm/spec.rs", "DEVICES_MAX"),
     ("snapshots of a VM", "proto/model/src/snapshot.rs", "SNAPSHOTS_MAX"),

@@ -29,7 +29,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(120);
 /// Most objects that a refusal names: enough to recognise the cluster.
 const NAMED_MAX: usize = 8;
 /// The kinds of objects that make a cluster worth keeping.
-const VALUABLE: [Kind; 13] = [
+const VALUABLE: [Kind; 14] = [
     Kind::Vm,
     Kind::Host,
     Kind::Volume,
@@ -41,6 +41,7 @@ const VALUABLE: [Kind; 13] = [
     Kind::SecurityGroup,
     Kind::DeviceClass,
     Kind::Notifier,
+    Kind::Source,
     Kind::Project,
     Kind::User,
 ];

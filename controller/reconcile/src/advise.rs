@@ -11,6 +11,7 @@ mod facts;
 mod forecast;
 mod plans;
 mod pools;
+mod source_waves;
 
 pub use assessment::Assessor;
 pub use capacity::capacity;
@@ -18,6 +19,7 @@ pub use explain::{explain_host, explain_migration, explain_vm};
 pub use exposure::exposure;
 pub use forecast::forecast;
 pub use plans::{BalanceGoal, balance_plan, drain_plan};
+pub use source_waves::{OldHost, source_waves};
 
 use dunlin_model::Timestamp;
 use dunlin_state::State;

@@ -81,7 +81,7 @@ pub fn concerned(before: &State, now: &State, observed: &Observed) -> Concerned 
             // The keeper of each storage pool writes there what the templates are.
             Object::Template(_) => hosts.extend(now.pools().filter_map(|pool| pool.status.keeper)),
             // Hosts get these from the network feed.
-            Object::Network(_) | Object::SecurityGroup(_) => {}
+            Object::Network(_) | Object::SecurityGroup(_) | Object::Source(_) => {}
             // Hosts are not told of these kinds.
             Object::ApiToken(_)
             | Object::Binding(_)

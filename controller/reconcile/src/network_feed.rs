@@ -125,7 +125,15 @@ impl NetworkFeed {
     fn rebuild(&mut self, state: &State, parts: Parts) {
         let Self { bmc_addresses, table, .. } = std::mem::take(self);
         (self.parts, self.table) = (parts, table.successor());
-        let kinds = [Kind::Cluster, Kind::Network, Kind::SecurityGroup, Kind::Vm, Kind::Host, Kind::Pool];
+        let kinds = [
+            Kind::Cluster,
+            Kind::Network,
+            Kind::SecurityGroup,
+            Kind::Vm,
+            Kind::Host,
+            Kind::Pool,
+            Kind::Source,
+        ];
         self.follow(state, kinds.into_iter().flat_map(|kind| state.objects_of(kind)).map(|object| &**object));
         for (name, value) in bmc_addresses {
             self.set_bmc_addresses(name, value);

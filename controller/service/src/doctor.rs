@@ -22,6 +22,7 @@ mod refusals;
 mod restore;
 mod sites;
 mod sizing;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod vms;
@@ -177,6 +178,7 @@ pub fn judge(state: &State, members: &[Member], now: Timestamp, asker_ahead_ms: 
     closed_ports::closed_ports(state, &mut found);
     pools::pools(state, &mut found);
     sites::sites(state, &mut found);
+    sources::sources(state, &mut found);
     restore::images(members, &mut found);
     restore::own_backups(state, &mut found);
     restore::restore(state, &mut found);

@@ -32,6 +32,7 @@ const SAME: &[(&str, &[&str])] = &[
     ("Advisor/PlanBalance", &["plan_balance"]),
     ("Advisor/PlanDrain", &["plan_drain"]),
     ("Advisor/PlanImport", &["plan_import"]),
+    ("Advisor/SurveySource", &["survey_source"]),
     ("Advisor/PlanMaintenance", &["plan_maintenance"]),
     ("Fleet/Adopt", &["adopt_vm"]),
     ("Fleet/Apply", &["patch_KIND"]),

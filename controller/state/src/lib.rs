@@ -66,6 +66,7 @@ mod rules;
 mod site;
 pub mod site_records;
 pub mod snapshot;
+mod source;
 mod standby;
 pub mod state;
 pub mod sweep;

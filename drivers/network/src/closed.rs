@@ -39,6 +39,8 @@ impl Closed {
                     closed
                         .ports
                         .extend(NFS_PORTS.into_iter().chain([server.port]).map(|port| (address, port)));
+                } else if server.service == ClosedService::Source {
+                    closed.ports.insert((address, server.port));
                 } else {
                     closed.disk_ports.insert((address, server.port));
                     closed.ceph.extend((server.service == ClosedService::Ceph).then_some(address));

@@ -3,16 +3,17 @@
 //! ```text
 //!  OVF, .vmx, Proxmox VE --ovf, vmx, proxmox--> Machine: what the file says --plan--> Plan: the VM, its disks, what is left out
 //! ```
-//! [`disk`] reads the data of disks, [`manifest`] their checksums, and [`uefi`] what their firmware boots. Nothing here opens a file.
+//! [`inventory`] has the same from the APIs of vSphere and oVirt. [`disk`] reads the data of disks, [`manifest`] their checksums, and [`uefi`] what their firmware boots. Nothing here opens a file.
 
 pub mod disk;
+mod element;
+pub mod inventory;
 mod machine;
 pub mod manifest;
 mod numa;
 pub mod ovf;
 mod plan;
 mod proxmox;
-mod remark;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -21,9 +22,9 @@ mod vmx;
 
 use dunlin_model::Invalid;
 
+pub use dunlin_model::import_remark::{ImportLoss as Loss, ImportRemark as Remark};
 pub use machine::DiskData;
 pub use plan::{Options, Plan, PlannedDisk};
-pub use remark::{Loss, Remark};
 
 /// Longest descriptor, bytes. That of vCenter's appliance, with 21 deployment options and its licence, has a quarter of it.
 pub const DESCRIPTOR_BYTES_MAX: usize = dunlin_domain_xml::XML_BYTES_MAX;

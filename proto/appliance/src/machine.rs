@@ -115,7 +115,7 @@ impl Machine {
     pub(crate) fn add_cdrom(&mut self, subject: &str, medium: Option<&str>) {
         self.cdroms += 1;
         if let Some(medium) = medium {
-            let name = medium.rsplit(['/', '\\']).next().unwrap_or_default();
+            let name = medium.rsplit(['/', '\\', ']']).next().unwrap_or_default().trim();
             self.remark(
                 Loss::Detail,
                 subject,

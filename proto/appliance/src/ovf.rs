@@ -4,7 +4,6 @@
 //! write OVF are careless about both.
 
 mod disks;
-mod element;
 mod hardware;
 mod left_out;
 mod vendors;
@@ -14,9 +13,9 @@ use dunlin_model::Invalid;
 use dunlin_model::vm::StartOrder;
 
 use self::disks::Disks;
-use self::element::Element;
 pub use self::left_out::left_out;
 pub use self::write::{ExportedDisk, write};
+use crate::element::Element;
 use crate::machine::Machine;
 use crate::text::{self, is_true};
 use crate::{FORMATS, Loss};

@@ -128,7 +128,12 @@ pub(crate) fn all(
     machines.into_iter().zip(1..).map(plan).collect()
 }
 
-fn one(mut machine: Machine, name: Name, options: &Options, networks: &[Network]) -> Result<Plan, Invalid> {
+pub(crate) fn one(
+    mut machine: Machine,
+    name: Name,
+    options: &Options,
+    networks: &[Network],
+) -> Result<Plan, Invalid> {
     if let Some(project) = &options.project {
         machine.spec.project = project.clone();
     }

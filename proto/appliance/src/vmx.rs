@@ -68,7 +68,12 @@ pub(crate) fn is_vmx(text: &str) -> bool {
 }
 
 pub(crate) fn read(text: &str) -> Result<Machine, Invalid> {
-    let settings = Settings::parse(text);
+    read_settings(Settings::parse(text).0)
+}
+
+/// The same for values by their keys in lower case.
+pub(crate) fn read_settings(settings: BTreeMap<String, String>) -> Result<Machine, Invalid> {
+    let settings = Settings(settings);
     let Some(memory) = settings.get("memsize") else {
         return Err(match settings.get("encryption.data") {
             Some(_) => Invalid::new("", "is encrypted", "a VM whose encryption was removed in VMware"),

@@ -1,4 +1,4 @@
-//! Finds the servers that pools, hosts and VMs name, and that are closed to guests.
+//! Finds the servers that pools, hosts, sources and VMs name, and that are closed to guests.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,10 @@ impl ClosedServer {
         match object {
             Object::Pool(pool) => Self::of_pool(&pool.spec),
             Object::Host(host) => host.spec.bmc.as_deref().and_then(Self::of_bmc).into_iter().collect(),
+            Object::Source(source) => {
+                let server = source.spec.server().into_iter();
+                server.map(|(host, port)| Self::new(ClosedService::Source, &host, port)).collect()
+            }
             Object::Vm(vm) => {
                 // A disk that was taken out of the spec may still be in the running guest.
                 let running = vm.status.built.iter().flat_map(|built| &built.disks);
@@ -74,7 +78,9 @@ mod tests {
     }
 
     #[test]
-    fn pools_and_disks_name_their_servers() {
+    fn pools_disks_and_sources_name_their_servers() {
+        let source = json!({"product": "vsphere", "url": "https://VC/ui/", "user": "u", "password": "p"});
+        assert_eq!(servers(Kind::Source, &source), ["Source vc 443"]);
         assert_eq!(servers(Kind::Pool, &json!({"path": "/srv/vms"})), ["MountedNfs  0"]);
         let nfs =
             json!({"path": "/srv/vms", "nfs": {"server": "NAS", "export": "/vms", "options": "port=3049"}});

@@ -179,6 +179,9 @@ macro_rules! kinds {
             /// Which VMs of another cluster this one can take over from their backups.
             plain RecoveryPlan RecoveryPlanId $crate::recovery_plan::RecoveryPlan [recovery_plan recovery_plan_named recovery_plans]
                 Facts { path: "recovery-plans", with: Some(Kind::Host), since: Level::SITES, ..PLAIN };
+            /// A vCenter, an ESXi host or an oVirt engine whose VMs are to come here.
+            plain Source SourceId $crate::source::Source [source source_named sources]
+                Facts { path: "sources", since: Level::SOURCES, ..PLAIN };
         }
     };
 }

@@ -317,6 +317,8 @@ impl Level {
     pub const BOOT_REQUESTS: Self = Self(6);
     /// Disks are filled from their backups while the VM runs, schedules count in minutes, and clusters take VMs over from each other.
     pub const SITES: Self = Self(6);
+    /// A cluster knows the vCenters, ESXi hosts and oVirt engines whose VMs it is to take.
+    pub const SOURCES: Self = Self(6);
     /// A repeated write makes the host try again what the guest has refused.
     pub const REPEATED_CHANGES: Self = Self(6);
     /// Tasks are accepted for a storage pool that their host has not checked yet, and wait for it.

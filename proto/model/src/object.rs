@@ -237,6 +237,7 @@ impl Object {
                 cluster.spec.backups.key.iter_mut().for_each(|key| *key = Secret::new(Secret::REDACTED));
             }
             Self::Notifier(notifier) => notifier.spec.redact(),
+            Self::Source(source) => source.spec.password = Secret::new(Secret::REDACTED),
             Self::Host(host) => {
                 host.spec.bmc.iter_mut().for_each(|bmc| bmc.password = Secret::new(Secret::REDACTED));
             }

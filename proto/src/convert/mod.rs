@@ -35,6 +35,7 @@ mod selftest;
 mod session;
 mod site;
 mod snapshot;
+mod source;
 mod statistics;
 mod task;
 mod template;

@@ -102,7 +102,7 @@ oneofs!(NetworkChange in network_change {
 
 records!(ClosedServer { service, host, port });
 
-choices!(ClosedService { Nfs, MountedNfs, Disk, Ceph, Bmc });
+choices!(ClosedService { Nfs, MountedNfs, Disk, Ceph, Source, Bmc });
 
 records!(NetworkOrder { vni, spec }; |order| order.spec.validate());
 

@@ -132,6 +132,16 @@ impl Wire<BTreeMap<String, String>> for BTreeMap<String, Secret> {
     }
 }
 
+impl Wire<BTreeMap<String, String>> for BTreeMap<String, Name> {
+    fn to_wire(self) -> BTreeMap<String, String> {
+        self.into_iter().map(|(key, name)| (key, name.to_wire())).collect()
+    }
+
+    fn from_wire(wire: BTreeMap<String, String>) -> Result<Self, Invalid> {
+        wire.into_iter().map(|(key, name)| Ok((key.clone(), at(&key, Name::from_wire(name))?))).collect()
+    }
+}
+
 macro_rules! addresses {
     ($($kind:ident $allowed:literal)*) => {$(
         impl Wire<String> for $kind {

@@ -95,6 +95,18 @@ impl HostEntry {
             ..Self::new(host.metadata.uid, host.metadata.name.clone(), physical)
         }
     }
+
+    /// A host of another size that is set up like this one: with its drivers, networks and pools, but without its devices and labels.
+    #[must_use]
+    pub fn similar(&self, uid: HostId, name: Name, physical: Amounts, policy: &Policy) -> Self {
+        let pools = self.named.iter().filter(|(resource, _)| resource.starts_with(POOL_SPACE));
+        Self {
+            facts: self.facts.clone(),
+            total: policy.promised(physical),
+            named: pools.cloned().collect(),
+            ..Self::new(uid, name, physical)
+        }
+    }
 }
 
 fn driver_facts(driver: &DriverCapabilities, native: Arch) -> Vec<Fact> {

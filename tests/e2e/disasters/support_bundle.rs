@@ -44,6 +44,7 @@ fn objects(closed: &str) -> Vec<Value> {
         vm(closed),
         object("Notifier", "hook", json!({"webhook": webhook, "level": "normal"})),
         object("Notifier", "mail", json!({"mail": mail, "level": "normal"})),
+        object("Source", "old", json!({"product": "ovirt", "url": closed, "user": "u", "password": PLANTED})),
         object("Pool", "bucket", json!({"s3": bucket, "backup_key": PLANTED_HEX.repeat(8)})),
         object(
             "Pool",

@@ -92,6 +92,7 @@ boxed! { session:
     security_group(verb: SecurityGroupVerb) => security_group::run(session, verb);
     floating_address(verb: FloatingAddressVerb) => floating_address::run(session, verb);
     site(verb: super::site::SiteVerb) => super::site::run(session, verb);
+    source(verb: super::source::SourceVerb) => super::source::run(session, verb);
     snapshot(verb: SnapshotVerb) => snapshot::run(session, verb);
     support_bundle(args: SupportBundleArgs) => support_bundle::run(session, args);
     template(verb: TemplateVerb) => template::run(session, verb);

@@ -35,6 +35,7 @@ mod shared;
 pub mod simulate;
 pub mod site;
 pub mod snapshot;
+pub mod source;
 pub mod support_bundle;
 pub mod template;
 pub mod vm;

@@ -6,6 +6,7 @@ use dunlin_model::advice::{BalancePlan, DrainPlan};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::network::NetworkCheck;
+use dunlin_model::source::SourceSurvey;
 use dunlin_model::{Fault, Invalid};
 use dunlin_proto::v1::advisor_server::{Advisor, AdvisorServer};
 use dunlin_proto::{Answered, read, v1};
@@ -15,6 +16,7 @@ use super::translate::Translate as _;
 use super::{MESSAGE_BYTES_MAX, admit, imports};
 use dunlin_service::calls::advice::{self, About, Balanced, Flavour, Wish};
 use dunlin_service::calls::network_check::CHECK_DEADLINE;
+use dunlin_service::calls::sources::SURVEY_DEADLINE;
 use dunlin_service::calls::{CALL_DEADLINE, Node, Question, ask};
 
 #[derive(Debug)]
@@ -115,6 +117,16 @@ impl Advice {
     }
 
     #[tracing::instrument(skip_all)]
+    fn survey_source(&self, request: Request<v1::SourceQuery>) -> Answered<'_, v1::SourceSurvey> {
+        Box::pin(async move {
+            let call = admit(&self.node, &request, SURVEY_DEADLINE)?;
+            let question = Question::SurveySource(request.into_inner().try_into().map_err(Fault::from)?);
+            let survey: SourceSurvey = ask(&self.node, &call, &question).await?;
+            Ok(Response::new(survey.into()))
+        })
+    }
+
+    #[tracing::instrument(skip_all)]
     fn count_capacity(&self, request: Request<v1::CapacityRequest>) -> Answered<'_, v1::Capacity> {
         Box::pin(async move {
             let call = admit(&self.node, &request, CALL_DEADLINE)?;
@@ -143,5 +155,6 @@ impl Advisor for Advice {
         forecast_ha(v1::ForecastHaRequest) -> v1::HaForecast;
         check_network(v1::CheckNetworkRequest) -> v1::NetworkCheck;
         plan_import(v1::PlanImportRequest) -> v1::PlanImportResponse;
+        survey_source(v1::SourceQuery) -> v1::SourceSurvey;
     }
 }

@@ -1,7 +1,7 @@
 //! Plans the import of VMs from other hypervisors. The client uploads their disks and creates them.
 
 use dunlin_appliance::manifest::{self, Algorithm, Checksum};
-use dunlin_appliance::{DiskData, Loss, Options, Plan, PlannedDisk, Remark, ovf};
+use dunlin_appliance::{DiskData, Options, Plan, PlannedDisk, ovf};
 use dunlin_model::network::Network;
 use dunlin_model::{Fault, Invalid};
 use dunlin_proto::v1::import_disk::{Data, Volume};
@@ -31,12 +31,11 @@ pub(super) async fn plan(
 
 fn read_options(options: v1::ImportOptions) -> Result<Options, Invalid> {
     let v1::ImportOptions { name, project, pool, map, configuration, new_identity } = options;
-    let map = map.into_iter().map(|(old, new)| Ok((old, read(new, "map")?)));
     Ok(Options {
         name: read(name, "name")?,
         project: read(project, "project")?,
         pool: read(pool, "pool")?,
-        map: map.collect::<Result<_, Invalid>>()?,
+        map: read(map, "map")?,
         configuration,
         new_identity,
     })
@@ -50,7 +49,7 @@ impl Of<Plan> for v1::ImportPlan {
             spec: Some(spec.into()),
             disks: disks.into_iter().map(Of::of).collect(),
             networks,
-            remarks: remarks.into_iter().map(Of::of).collect(),
+            remarks: remarks.to_wire(),
         }
     }
 }
@@ -68,19 +67,6 @@ impl Of<DiskData> for Data {
             DiskData::Volume { id, format } => Self::SourceVolume(Volume { id, format: format.to_wire() }),
             DiskData::Device(name) => Self::Device(name),
         }
-    }
-}
-
-impl Of<Remark> for v1::ImportRemark {
-    fn of(Remark { loss, subject, message }: Remark) -> Self {
-        let loss = match loss {
-            Loss::Disk => v1::ImportLoss::Disk,
-            Loss::Nic => v1::ImportLoss::Nic,
-            Loss::Part => v1::ImportLoss::Part,
-            Loss::Change => v1::ImportLoss::Change,
-            Loss::Detail => v1::ImportLoss::Detail,
-        };
-        Self { loss: loss.into(), subject, message }
     }
 }
 

@@ -120,6 +120,13 @@ pub(super) const SORT: Param = query(
 pub(super) const PHASE: Param =
     query("phase", "string", "Only objects in these phases, such as `Running,Paused`.");
 pub(super) const PROJECT: Param = query("project", "string", "Only objects in this project.");
+pub(super) const TO_PROJECT: Param =
+    query("project", "string", "The project that the VMs would go to. The default is `default`.");
+pub(super) const PLAN: Param = query(
+    "plan",
+    "boolean",
+    "Also work out whether the VMs fit, and in which waves the old hosts become empty.",
+);
 pub(super) const SKIP: Param = query("offset", "integer", "Number of objects to skip at the beginning.");
 pub(super) const TOTALS: Param =
     query("totals", "boolean", "Count the objects that match, in total and by phase.");

@@ -8,6 +8,7 @@ use dunlin_model::inspection::{HostDetails, HostPart, InspectHostRequest};
 use dunlin_model::maintenance::MaintenancePlan;
 use dunlin_model::migration::Migration;
 use dunlin_model::network::NetworkCheck;
+use dunlin_model::source::{SourceQuery, SourceSurvey};
 use dunlin_model::vm::{Vm, VmSpec, VmStatus};
 use dunlin_model::{
     Generation, Invalid, Kind, Labels, Metadata, Object, Revision, Timestamp, VmId, document,
@@ -16,11 +17,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::incoming::Incoming;
-use super::param::{CONSOLIDATE, LEVEL, LOG_LINES};
+use super::param::{CONSOLIDATE, LABEL_SELECTOR, LEVEL, LOG_LINES, PLAN, TO_PROJECT};
 use super::problem::Refused;
 use super::{Rest, Served, json};
 use dunlin_service::calls::advice::{self, About, Flavour, Wish};
 use dunlin_service::calls::network_check::CHECK_DEADLINE;
+use dunlin_service::calls::sources::SURVEY_DEADLINE;
 use dunlin_service::calls::{Answer, CALL_DEADLINE, Question, ask};
 
 /// Has the leader answer a question.
@@ -144,6 +146,21 @@ pub(super) fn check_network(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
         let call = incoming.call(&rest.node, CHECK_DEADLINE)?;
         let check: NetworkCheck = ask(&rest.node, &call, &Question::CheckNetwork(incoming.name())).await?;
         Ok(json(StatusCode::OK, &check))
+    })
+}
+
+pub(super) fn survey_source(rest: &Rest, mut incoming: Incoming) -> Served<'_> {
+    Box::pin(async move {
+        let project = Some(incoming.text(&TO_PROJECT)).filter(|name| !name.is_empty());
+        let query = SourceQuery {
+            source: incoming.name(),
+            label_selector: incoming.text(&LABEL_SELECTOR),
+            project: project.map(|name| name.parse().map_err(|e: Invalid| e.under("project"))).transpose()?,
+            plan: incoming.flag(&PLAN)?,
+        };
+        let call = incoming.call(&rest.node, SURVEY_DEADLINE)?;
+        let survey: SourceSurvey = ask(&rest.node, &call, &Question::SurveySource(query)).await?;
+        Ok(json(StatusCode::OK, &survey))
     })
 }
 

@@ -17,6 +17,7 @@ use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::network::NetworkCheck;
 use dunlin_model::observed::Unmanaged;
 use dunlin_model::pool_files::{PoolFiles, PoolFilesRequest};
+use dunlin_model::source::{SourceQuery, SourceSurvey};
 use futures_util::future::BoxFuture;
 
 use super::accounts::{self, ApiTokenMade, LogIn, LogInByProvider, NewApiToken, Session, SetPassword};
@@ -36,7 +37,7 @@ use super::node::Node;
 use super::warnings;
 use super::workflows;
 use super::writes::{self, Ask, WriteOptions, Written};
-use super::{login_links, two_factor};
+use super::{login_links, sources, two_factor};
 use crate::caller::Caller;
 use dunlin_pki::PublicKey;
 
@@ -59,6 +60,7 @@ pub enum Question {
     ForecastHa(String),
     /// Name or uid of a network.
     CheckNetwork(String),
+    SurveySource(SourceQuery),
     FindHostFile(FileQuery),
     PoolFiles(PoolFilesRequest),
     InspectHost(InspectHostRequest),
@@ -130,6 +132,7 @@ impl Question {
             Self::PlanBalance(wish) => answer!(advice::balance_here(node, caller, *wish)),
             Self::ForecastHa(vm) => answer!(advice::forecast_here(node, caller, vm)),
             Self::CheckNetwork(network) => answer!(network_check::check_here(node, caller, network)),
+            Self::SurveySource(query) => answer!(sources::survey_here(node, caller, query)),
             Self::PoolFiles(request) => answer!(host_files::of_pool_here(node, caller, request)),
             Self::FindHostFile(query) => answer!(host_files::find_here(node, caller, query)),
             Self::InspectHost(request) => answer!(inspection::inspect_here(node, caller, request)),
@@ -202,6 +205,7 @@ answers! {
     Balanced(Balanced),
     HaForecast(HaForecast),
     NetworkCheck(NetworkCheck),
+    SourceSurvey(SourceSurvey),
     FileSize(FileSize),
     PoolFiles(PoolFiles),
     HostDetails(HostDetails),

@@ -31,7 +31,8 @@ pub(super) fn closed_ports(state: &State, found: &mut Vec<Finding>) {
             .address()
             .is_some_and(|address| isolation.open_to_guests.iter().any(|open| open.contains(address)))
     };
-    let objects = [Kind::Pool, Kind::Host, Kind::Vm].into_iter().flat_map(|kind| state.objects_of(kind));
+    let objects =
+        [Kind::Pool, Kind::Host, Kind::Source, Kind::Vm].into_iter().flat_map(|kind| state.objects_of(kind));
     let servers = objects.flat_map(|object| ClosedServer::of(object)).filter(|server| !is_open(server));
     let services: BTreeSet<_> = servers.map(|server| server.service).collect();
     let (mut problems, mut gaps) = (BTreeMap::<&str, Vec<&Name>>::new(), BTreeMap::<Gap, Vec<&Name>>::new());

@@ -128,6 +128,7 @@ fn secret_object(site: &Site, kind: Kind) -> Option<Object> {
             | Kind::Notifier
             | Kind::DeviceClass
             | Kind::RecoveryPlan
+            | Kind::Source
     ) {
         return None;
     }
@@ -180,7 +181,7 @@ async fn no_route_and_no_call_reaches_another_project() {
     for probe in probes.iter().filter(is_read).filter(|probe| matches!(probe.expect, Expect::Clean)) {
         found += usize::from(probe.send(&site.root, "unused").await.text.contains(SECRET));
     }
-    assert!(found >= 2 * (Kind::ALL.len() - 6), "{found}");
+    assert!(found >= 2 * (Kind::ALL.len() - 7), "{found}");
 
     let (before, mut faults) = (intents(&site), Vec::new());
     for role in BUILT_IN_ROLES {

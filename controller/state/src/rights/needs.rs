@@ -332,6 +332,10 @@ impl State {
                     // Whoever says where events go can read them.
                     asked.more.push(Need { verb: Verb::Read, kind: Kind::Event, scope: Scope::Fleet });
                 }
+                if write.kind() == Kind::Source && !matches!(write, ObjectWrite::Delete { .. }) {
+                    // The cluster connects to its address, and closes that to all guests.
+                    asked.more.extend([FETCH, OPERATE_HOSTS]);
+                }
                 if self.is_members_network(write, asked.object) {
                     asked.instead = Some(Need { kind: Kind::Vm, ..asked.main });
                 } else if write.kind() == Kind::Network && !matches!(write, ObjectWrite::Delete { .. }) {

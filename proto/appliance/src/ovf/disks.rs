@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dunlin_model::Invalid;
 use dunlin_model::vm::DiskBus;
 
-use super::element::Element;
+use crate::element::Element;
 use crate::machine::{Controller, DiskData, SourceDisk};
 use crate::text::{self, is_true};
 

@@ -6,8 +6,8 @@ use dunlin_model::Invalid;
 use dunlin_model::vm::DiskBus;
 
 use super::disks::Disks;
-use super::element::Element;
 use crate::Loss;
+use crate::element::Element;
 use crate::machine::{Controller, KEEPS_WRITES, Machine, NO_SHARES, SourceNic};
 use crate::text::is_true;
 

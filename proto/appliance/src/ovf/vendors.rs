@@ -2,8 +2,8 @@
 
 use dunlin_model::vm::{Clock, GuestAgent, MachineType, StartOrder, Uefi};
 
-use super::element::Element;
 use crate::Loss;
+use crate::element::Element;
 use crate::machine::{Machine, NESTED, NO_DISK_IDS, NO_SMBIOS};
 use crate::text::{self, is_true};
 

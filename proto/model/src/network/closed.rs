@@ -30,6 +30,8 @@ pub enum ClosedService {
     Disk,
     /// A monitor of Ceph, to which QEMU connects itself.
     Ceph,
+    /// The API of a vCenter, an ESXi host or an oVirt engine.
+    Source,
     /// A BMC. It stays last, so that hosts find the few other servers without passing thousands of these.
     Bmc,
 }

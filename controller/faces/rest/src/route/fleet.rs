@@ -6,14 +6,15 @@ use dunlin_model::advice::{BalancePlan, Capacity, DrainPlan, Explanation};
 use dunlin_model::ha::forecast::HaForecast;
 use dunlin_model::maintenance::{Maintenance, MaintenancePlan};
 use dunlin_model::network::NetworkCheck;
+use dunlin_model::source::SourceSurvey;
 
 use super::{Answers, Route, Takes, WATCH, WRITE, act, created, place, schema};
 use crate::acts::{DecideBody, TaskBody, Token, TokenBody};
 use crate::batches::{CreatedVms, Documents, Outcomes};
 use crate::blobs::Stored;
 use crate::param::{
-    CONSOLIDATE, CONTENT_RANGE, DRY_RUN, FIELD_MANAGER, FORCE, FORMAT, IDEMPOTENCY_KEY, IF_RANGE, LEVEL,
-    OFFSET, OVA_FORMAT, OWNER, RANGE, UPLOAD,
+    CONSOLIDATE, CONTENT_RANGE, DRY_RUN, FIELD_MANAGER, FORCE, FORMAT, IDEMPOTENCY_KEY, IF_RANGE,
+    LABEL_SELECTOR, LEVEL, OFFSET, OVA_FORMAT, OWNER, PLAN, RANGE, TO_PROJECT, UPLOAD,
 };
 use crate::questions::{BalanceBody, Balanced, CapacityBody, DrainBody};
 use crate::volume_content::{Uploaded, UploadedImage};
@@ -195,6 +196,20 @@ pub(super) fn check_network() -> Route {
         &[],
         (Takes::Nothing, Answers::Json(schema::<NetworkCheck>)),
         questions::check_network,
+    )
+}
+
+pub(super) fn survey_source() -> Route {
+    act(
+        (Method::GET, "/v1/sources/{name}/survey"),
+        Some(Kind::Source),
+        (
+            "survey_source",
+            "Read the VMs of the source, and show what would become of them; this can take minutes",
+        ),
+        &[&LABEL_SELECTOR, &TO_PROJECT, &PLAN],
+        (Takes::Nothing, Answers::Json(schema::<SourceSurvey>)),
+        questions::survey_source,
     )
 }
 

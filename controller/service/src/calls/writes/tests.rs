@@ -19,6 +19,7 @@ mod probe;
 mod projects;
 mod recovery_plans;
 mod site;
+mod sources;
 mod spellings;
 mod turn;
 mod workflows;
@@ -157,8 +158,12 @@ fn assert_holds(first_seed: u64, runs: u64) {
         "{} steps; accepted writes: {accepted:?}; tried while copying behind: {met_fills:?}",
         runs * STEPS_PER_RUN
     );
-    let missed: BTreeSet<_> =
-        KINDS.iter().chain(&recovery_plans::KINDS).filter(|kind| !accepted.contains_key(*kind)).collect();
+    let missed: BTreeSet<_> = KINDS
+        .iter()
+        .chain(&recovery_plans::KINDS)
+        .chain(&[sources::KIND])
+        .filter(|kind| !accepted.contains_key(*kind))
+        .collect();
     assert!(missed.is_empty(), "never accepted: {missed:?}");
     let unmet: Vec<_> = fills::VERBS
         .iter()

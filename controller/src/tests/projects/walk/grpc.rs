@@ -279,6 +279,7 @@ fn of_data(call: &str) -> Option<Requests> {
         "Advisor/CheckNetwork" => {
             vec![request!(Missing(Kind::Network), |target| CheckNetworkRequest { network: target })]
         }
+        "Advisor/SurveySource" => vec![request!(Refused, |target| SourceQuery { source: target })],
         "Advisor/ForecastHa" => vec![
             request!(Missing(Kind::Vm), |target| ForecastHaRequest { vm: target }),
             request!(Clean, |_target| ForecastHaRequest { vm: "" }),

@@ -101,6 +101,7 @@ pub(super) fn plain_spec(kind: Kind) -> Value {
         Kind::Network => json!({"project": "shop", "subnet": "10.3.0.0/24"}),
         Kind::SecurityGroup | Kind::FloatingAddress => json!({"project": "shop"}),
         Kind::RecoveryPlan => json!({"pool": "share", "rpo_min": 5}),
+        Kind::Source => json!({"product": "vsphere", "url": "127.0.0.1:1", "user": "u", "password": "p"}),
         Kind::Pool => json!({"path": "/srv/other"}),
         Kind::Notifier => {
             json!({"project": "shop", "webhook": {"url": "http://127.0.0.1:1", "secret": "a secret of some length"}})
@@ -160,7 +161,8 @@ pub(super) fn creations(kind: Kind) -> Vec<(Expect, Value)> {
         | Kind::Notifier
         | Kind::Network
         | Kind::DeviceClass
-        | Kind::RecoveryPlan => {
+        | Kind::RecoveryPlan
+        | Kind::Source => {
             vec![(Refused, plain_spec(kind))]
         }
         other => panic!("no probe creates a {other}"),
@@ -276,7 +278,7 @@ fn of_route(id: &str) -> Vec<(Expect, Value)> {
             named.chain([too_large]).map(|(expect, spec)| (expect, new(&spec))).collect()
         }
         "forecast_ha" | "watch" | "healthz" | "readyz" => bare(Clean),
-        "list_unmanaged" | "explain_host" | "plan_balance" => bare(Refused),
+        "list_unmanaged" | "explain_host" | "plan_balance" | "survey_source" => bare(Refused),
         "adopt_vm" => vec![(Refused, json!({"name": "guest", "project": "shop"}))],
         "create_token" => vec![(Refused, json!({"ttl_s": 60}))],
         "count_capacity" => vec![(Refused, json!({"spec": {"mem_mib": 64}}))],

@@ -9,16 +9,14 @@ use dunlin_model::recovery_plan::{SiteAction, SiteVm, was_on};
 use dunlin_model::vm::{DiskFormat, VmPhase};
 use dunlin_model::{Fault, Kind, Name, VmId};
 use dunlin_reconcile::advise::FleetView;
-use dunlin_state::rights::Subject;
-use dunlin_state::{Command, Stamp, State, apply};
+use dunlin_state::{Command, State};
 
 use super::super::steps::Steps;
 use super::scope::Scope;
-use crate::caller::Caller;
 use crate::calls::advice;
 use crate::calls::restore::Purpose;
-use crate::calls::writes::{Ask, WriteOptions};
-use crate::mint;
+use crate::calls::trial::Trial;
+use crate::calls::writes::Ask;
 
 /// One row for each VM of the scope. A VM that is at this site already has neither a backup nor a problem.
 pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Fault> {
@@ -26,7 +24,7 @@ pub(super) async fn run(steps: &Steps, scope: &Scope) -> Result<Vec<SiteVm>, Fau
 }
 
 fn forecast(fleet: &FleetView<'_>, scope: &Scope) -> Vec<SiteVm> {
-    let mut trial = Trial { fleet, state: fleet.state.for_dry_run() };
+    let mut trial = Trial::new(fleet);
     for object in scope.missing_objects(fleet.state) {
         let _ = trial.write(&Ask::Create(object));
     }
@@ -54,27 +52,7 @@ fn forecast(fleet: &FleetView<'_>, scope: &Scope) -> Vec<SiteVm> {
     rows
 }
 
-struct Trial<'a> {
-    fleet: &'a FleetView<'a>,
-    state: State,
-}
-
 impl Trial<'_> {
-    fn apply(&mut self, command: &Command) -> Result<(), String> {
-        let stamp = Stamp { index: self.state.index() + 1, time: self.fleet.now };
-        apply(&mut self.state, &stamp, command).map(drop).map_err(|refusal| refusal.message)
-    }
-
-    fn write(&mut self, request: &Ask) -> Result<(), String> {
-        let (caller, key) =
-            (Caller { subject: Ok(Subject::Everything), ..Caller::nobody("") }, mint::secret());
-        let options = WriteOptions { key: key.clone(), dry_run: true };
-        let write = request
-            .write(&caller, &options, &self.state, self.fleet.observed)
-            .map_err(|fault| fault.message)?;
-        self.apply(&Command::Write { key, write })
-    }
-
     fn restore(&mut self, scope: &Scope, vm: VmId, mut row: SiteVm) -> SiteVm {
         let real = self.fleet.state;
         let is_here = real.sites_in(scope.pool.metadata.uid).is_some_and(|sites| sites.has(&scope.pool, vm));

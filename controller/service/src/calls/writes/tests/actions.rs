@@ -14,7 +14,7 @@ use super::edits::{GROUPS, IMAGES, NETWORKS, POOLS, VMS, VOLUMES, any, edit, new
 use super::oracles::{edited_settings, project_of};
 use super::site::{PROJECTS, Site, image, name, object, parse, patch};
 use super::turn::{Done, Meant, Turn, nothing_to_do};
-use super::{Regression, fills, recovery_plans, workflows};
+use super::{Regression, fills, recovery_plans, sources, workflows};
 use crate::calls::adoption::Adopt;
 use crate::mint;
 
@@ -63,7 +63,7 @@ drawn! {
     UpdateImage: 1 move_image;
     DeleteImage: 2 delete_image;
     Object: 12 create_object, 5 change_object, 12 delete_object, 9 workflows::back_up, 2 fills::delete_backup,
-        5 fills::prune, 2 recovery_plans::write, 1 recovery_plans::set_failover;
+        5 fills::prune, 1 recovery_plans::write, 1 sources::write, 1 recovery_plans::set_failover;
     Rights: 1 set_quota;
     UpdateCluster: 1 change_cluster;
     UpdateHost: 1 label_host;

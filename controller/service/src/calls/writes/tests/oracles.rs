@@ -16,7 +16,7 @@ use super::site::Site;
 use super::turn::{Meant, Step};
 
 /// The kinds that users own. The others record what has happened.
-const OWNED: [Kind; 13] = [
+const OWNED: [Kind; 14] = [
     Kind::Vm,
     Kind::Volume,
     Kind::Snapshot,
@@ -30,6 +30,7 @@ const OWNED: [Kind; 13] = [
     Kind::FloatingAddress,
     Kind::Project,
     Kind::RecoveryPlan,
+    Kind::Source,
 ];
 /// Some settings that refer to nothing.
 const PLAIN: [&str; 5] = ["mem_mib", "cpus", "rng", "uefi", "title"];

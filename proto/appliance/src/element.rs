@@ -1,4 +1,4 @@
-//! Elements of a descriptor, whose names are compared without namespace and letter case.
+//! Elements of a descriptor or of a response, whose names are compared without namespace and letter case.
 
 use std::str::FromStr;
 
@@ -9,76 +9,86 @@ use crate::text;
 
 /// An element.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Element<'a>(Node<'a, 'a>);
+pub(crate) struct Element<'a>(Node<'a, 'a>);
 
 impl<'a> Element<'a> {
-    pub(super) const fn new(node: Node<'a, 'a>) -> Self {
+    pub(crate) const fn new(node: Node<'a, 'a>) -> Self {
         Self(node)
     }
 
     /// Its name. OVF 0.9, which oVirt still writes, has it as the type of a `Section` or `Content`: `xsi:type="ovf:DiskSection_Type"`.
-    pub(super) fn name(self) -> &'a str {
+    pub(crate) fn name(self) -> &'a str {
         let name = self.0.tag_name().name();
         let typed = || self.attribute("type")?.rsplit(':').next()?.strip_suffix("_Type");
         if matches!(name, "Section" | "Content") { typed().unwrap_or(name) } else { name }
     }
 
-    pub(super) fn is(self, name: &str) -> bool {
+    pub(crate) fn is(self, name: &str) -> bool {
         self.name().eq_ignore_ascii_case(name)
     }
 
     /// None also if it is empty.
-    pub(super) fn attribute(self, name: &str) -> Option<&'a str> {
+    pub(crate) fn attribute(self, name: &str) -> Option<&'a str> {
         let found = self.0.attributes().find(|attribute| attribute.name().eq_ignore_ascii_case(name));
         found.map(|attribute| attribute.value().trim()).filter(|value| !value.is_empty())
     }
 
-    pub(super) fn parent(self) -> Option<Self> {
+    pub(crate) fn parent(self) -> Option<Self> {
         self.0.parent_element().map(Self)
     }
 
-    pub(super) fn children(self) -> impl Iterator<Item = Self> {
+    pub(crate) fn children(self) -> impl Iterator<Item = Self> {
         self.0.children().filter(Node::is_element).map(Self)
     }
 
-    pub(super) fn descendants(self) -> impl Iterator<Item = Self> {
+    pub(crate) fn descendants(self) -> impl Iterator<Item = Self> {
         self.0.descendants().filter(Node::is_element).map(Self)
     }
 
-    pub(super) fn all(self, name: &'static str) -> impl Iterator<Item = Self> {
+    pub(crate) fn all(self, name: &'static str) -> impl Iterator<Item = Self> {
         self.children().filter(move |child| child.is(name))
     }
 
-    pub(super) fn child(self, name: &'static str) -> Option<Self> {
+    pub(crate) fn child(self, name: &'static str) -> Option<Self> {
         self.all(name).next()
     }
 
-    /// The text of a child. None also if it is empty.
-    pub(super) fn value(self, name: &'static str) -> Option<&'a str> {
-        self.child(name)?.0.text().map(str::trim).filter(|text| !text.is_empty())
+    /// The descendant at a path such as `cpu/topology`.
+    pub(crate) fn at(self, path: &'static str) -> Option<Self> {
+        path.split('/').try_fold(self, Self::child)
+    }
+
+    /// None also if it is empty.
+    pub(crate) fn text(self) -> Option<&'a str> {
+        self.0.text().map(str::trim).filter(|text| !text.is_empty())
+    }
+
+    /// The text of the descendant at a path.
+    pub(crate) fn value(self, path: &'static str) -> Option<&'a str> {
+        self.at(path)?.text()
     }
 
     /// The number in a child.
-    pub(super) fn number<T: FromStr>(self, name: &'static str) -> Result<Option<T>, Invalid> {
+    pub(crate) fn number<T: FromStr>(self, name: &'static str) -> Result<Option<T>, Invalid> {
         let number = self.value(name).map(|value| text::number("", value)).transpose();
-        number.map_err(|e| self.child(name).unwrap_or(self).invalid(e.problem, e.allowed))
+        number.map_err(|e| self.at(name).unwrap_or(self).invalid(e.problem, e.allowed))
     }
 
     /// A setting in the form `<Config key="KEY" value="VALUE"/>`, as VMware and Dunlin write theirs.
-    pub(super) fn config(self, key: &str) -> Option<&'a str> {
+    pub(crate) fn config(self, key: &str) -> Option<&'a str> {
         let has_key =
             |config: &Self| config.attribute("key").is_some_and(|its| its.eq_ignore_ascii_case(key));
         self.all("Config").chain(self.all("ExtraConfig")).find(has_key)?.attribute("value")
     }
 
     /// An error about this element, with its line.
-    pub(super) fn invalid(self, problem: impl Into<String>, allowed: impl Into<String>) -> Invalid {
+    pub(crate) fn invalid(self, problem: impl Into<String>, allowed: impl Into<String>) -> Invalid {
         let line = self.0.document().text_pos_at(self.0.range().start).row;
         Invalid::new(format!("<{}> in line {line}", self.name()), problem, allowed)
     }
 
     /// A quantity in bytes. `units` is a programmatic unit of DSP0004, such as `byte * 2^20`, or a name, such as `MegaBytes`.
-    pub(super) fn bytes(self, quantity: u64, units: &str) -> Result<u64, Invalid> {
+    pub(crate) fn bytes(self, quantity: u64, units: &str) -> Result<u64, Invalid> {
         let compact = units.to_lowercase().replace(char::is_whitespace, "");
         let factor = match compact.split_once('*') {
             Some(("byte" | "bytes", factor)) => {

@@ -3,13 +3,12 @@
 use std::fmt;
 
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// How serious a difference is for the guest, the worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[schemars(rename = "ImportLoss")]
-pub enum Loss {
+pub enum ImportLoss {
     /// A disk is missing.
     Disk,
     /// A network card is missing, or its network.
@@ -23,20 +22,19 @@ pub enum Loss {
 }
 
 /// A difference between a VM and its file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-#[schemars(rename = "ImportRemark")]
-pub struct Remark {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ImportRemark {
     /// How serious it is.
-    pub loss: Loss,
+    pub loss: ImportLoss,
     /// The device or setting, as the file calls it.
     pub subject: String,
     /// What the VM has instead, or what the user can do.
     pub message: String,
 }
 
-impl fmt::Display for Remark {
+impl fmt::Display for ImportRemark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let how = if self.loss == Loss::Change { "changed" } else { "left out" };
+        let how = if self.loss == ImportLoss::Change { "changed" } else { "left out" };
         write!(f, "{how}: {}: {}", self.subject, self.message)
     }
 }
