@@ -33,6 +33,7 @@ const PAGES: Partial<Record<Kind, string>> = {
   Pool: "/pools",
   Network: "/networks",
   RecoveryPlan: "/recovery",
+  Source: "/sources",
 };
 
 /** The page of an object, if its kind has one. */

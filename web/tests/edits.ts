@@ -63,6 +63,13 @@ export const OBJECTS = [
   }),
   object("Pool", "far", { path: `${CLUSTER}/far`, follow: true, failover: true }),
   object("RecoveryPlan", "east", { pool: "far", rpo_min: 7, vms: " tier=prod", networks: { red: "blue" } }),
+  object("Source", "old", {
+    product: "ovirt",
+    url: "127.0.0.1:1",
+    user: "u",
+    password: " p ",
+    map: { "a, b=": "blue" },
+  }),
   object("Volume", "data", { pool: "nas", size_mib: 1025 }, LABELS),
   object("Vm", "files", { driver: "test", mem_mib: 17, disks: [{ name: "vda", source: { volume: "data" } }] }),
   object("Project", "lab", {}),
@@ -288,6 +295,14 @@ export const EDITS = {
     colleague: { spec: { networks: { green: "blue" } } },
     input: { "Tolerated loss, minutes": "15", "Network map": "" },
     result: { spec: { rpo_min: 15, networks: { red: null } } },
+  },
+  EditSource: {
+    object: "sources/old",
+    path: "/sources",
+    opener: ["Actions for old", "Edit"],
+    colleague: { spec: { map: { green: "blue" } } },
+    input: { "Pool for other disks": "nas" },
+    result: { spec: { pool: "nas" } },
   },
   EditVerification: {
     object: "pools/nas",

@@ -135,6 +135,7 @@ export const EQUIVALENTS: Record<string, Equivalent> = {
   doctor: page("Health", "/settings/health", "Cluster"),
   "device-class": page("Device classes", "/hosts?view=devices", "DeviceClass"),
   notifier: page("Notifications", "/settings/notifications", "Notifier"),
+  source: page("Sources", "/sources", "Source"),
   task: page("Tasks", "/activity", "Task"),
   project: page("Projects", "/access/projects", "Project"),
   "user link": page("Users", "/access", "User"),

@@ -3,6 +3,7 @@ import {
   Database,
   Disc3,
   HeartPulse,
+  Import,
   LayoutDashboard,
   LifeBuoy,
   Monitor,
@@ -36,6 +37,7 @@ export function useSections(): Section[] {
     can("read", "Host") && { path: "/hosts", label: "Hosts", icon: Server },
     can("read", "Host") && { path: "/availability", label: "High availability", icon: HeartPulse },
     can("read", "RecoveryPlan") && { path: "/recovery", label: "Recovery plans", icon: LifeBuoy },
+    can("read", "Source") && { path: "/sources", label: "Sources", icon: Import },
     can("read", "Volume", ANYWHERE) && {
       path: "/storage",
       label: "Storage",

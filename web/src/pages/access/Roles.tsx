@@ -31,6 +31,7 @@ const VERBS: [Kind, Verb[]][] = [
   ["ApiToken", ["read", "create", "delete"]],
   ["DeviceClass", CRUD],
   ["Notifier", CRUD],
+  ["Source", CRUD],
   ["Cluster", ["read", "update", "audit"]],
   ["Task", ["read"]],
   ["Migration", ["read"]],
