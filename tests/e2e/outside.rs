@@ -1,8 +1,9 @@
-//! Tests the BMCs and receivers of a data centre, against servers on loopback that have their habits.
+//! Tests the BMCs, receivers and older platforms of a data centre, against servers on loopback that have their habits.
 
 mod bmc;
 mod receivers;
 mod server;
+mod sources;
 
 use dunlin_tests::{Fleet, FleetOptions};
 

@@ -24,7 +24,7 @@ fn run_command(playwright: &mut Command, controllers: u8, drivers: &'static str)
     run_against(playwright, &fleet)
 }
 
-fn run_against(playwright: &mut Command, fleet: &Fleet) -> anyhow::Result<()> {
+pub(crate) fn run_against(playwright: &mut Command, fleet: &Fleet) -> anyhow::Result<()> {
     let status = playwright
         .env("DUNLIN", binary()?)
         .env("DUNLIN_CONFIG", fleet.scratch().join("contexts.yaml"))

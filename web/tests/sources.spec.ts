@@ -1,0 +1,30 @@
+// A source that is a mock of vCenter, with three VMs of which one has a raw device.
+
+import { expect } from "@playwright/test";
+import { button, expectAccessible, link, row, submit, test } from "./browser";
+import { json, portal } from "./cluster";
+
+const { SOURCE = "", SOURCE_PASSWORD = "" } = process.env;
+
+test("an admin connects a source, pins its certificate and reads the plan", async ({ page }) => {
+  const { link: address, stop } = await portal();
+  await page.goto(address);
+  await link(page, "Sources").click();
+  await button(page, "Add source").first().click();
+  await submit(page, { Name: "vc", Address: SOURCE, User: "admin", Password: SOURCE_PASSWORD });
+  const refusal = await page.getByText("not trusted, and has").innerText();
+  await button(page, "Edit").click();
+  await submit(page, {
+    "Fingerprint of its certificate": /([0-9A-F]{2}:){31}[0-9A-F]{2}/.exec(refusal)?.[0] ?? "",
+    "Map of networks and storage": '"Fast SSD"=nas',
+  });
+  expect(json("source show vc").spec.map).toEqual({ "Fast SSD": "nas" });
+  await expect(row(page, "east/shop/Web1")).toContainText("raw device mapping");
+  await expect(page.getByText("Host esx1 stays")).toBeVisible();
+  await expect(row(page, "nas")).toContainText("8 MiB");
+  await expectAccessible(page);
+  await button(page, "Delete").click();
+  await submit(page);
+  expect(json("source list").items).toEqual([]);
+  stop();
+});
