@@ -43,6 +43,8 @@ use self::turn::Turn;
 const STEPS_PER_RUN: u64 = 200;
 /// Every VM and snapshot is started after this many steps, which costs more than the steps themselves.
 const PROBE_INTERVAL: usize = 20;
+/// A search ends after this many failing seeds. Each takes a while to shrink, and more of them tend to have one cause.
+const FAILURES_MAX: usize = 20;
 
 /// A fault that is put in. All but the last two were in release 0.5.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,23 +136,38 @@ impl Setup<'_> {
         steps
     }
 
-    /// Makes a run for each seed. Returns what they have reached, or the first failure, shrunk.
-    fn search(self, seeds: Range<u64>) -> Result<Reached, String> {
-        let mut reached = Reached::default();
-        for seed in seeds {
-            let mut dice = Dice::new(seed);
-            let steps: Vec<u64> = (0..STEPS_PER_RUN).map(|_| dice.number()).collect();
-            let run = self.run(&steps, false);
-            if let Some((at, first)) = run.violation {
-                let shrunk = self.run(&self.shrink(steps[..=at].to_vec(), first.oracle), true);
-                let Violation { oracle, text } = shrunk.violation.map_or(first, |(_, violation)| violation);
-                return Err(format!("seed {seed}: {oracle:?}: {text}\n{}", shrunk.transcript.join("\n")));
-            }
-            count(&mut reached.accepted, run.reached.accepted);
-            count(&mut reached.met_fills, run.reached.met_fills);
-        }
-        Ok(reached)
+    /// Makes the run of a seed. Returns what it has reached, or its failure, shrunk.
+    fn try_seed(self, seed: u64) -> Result<Reached, String> {
+        let mut dice = Dice::new(seed);
+        let steps: Vec<u64> = (0..STEPS_PER_RUN).map(|_| dice.number()).collect();
+        let run = self.run(&steps, false);
+        let Some((at, first)) = run.violation else { return Ok(run.reached) };
+        let shrunk = self.run(&self.shrink(steps[..=at].to_vec(), first.oracle), true);
+        let Violation { oracle, text } = shrunk.violation.map_or(first, |(_, violation)| violation);
+        Err(format!("seed {seed}: {oracle:?}: {text}\n{}", shrunk.transcript.join("\n")))
     }
+}
+
+/// Makes a run for each seed, and returns what they have reached. It goes on after a failure, since the next search would take as long.
+fn assert_seeds_pass(seeds: Range<u64>) -> Reached {
+    let (mut all, mut failed) = (Reached::default(), Vec::new());
+    for seed in seeds {
+        match Setup::ALL.try_seed(seed) {
+            Ok(reached) => {
+                count(&mut all.accepted, reached.accepted);
+                count(&mut all.met_fills, reached.met_fills);
+            }
+            Err(failure) => {
+                println!("{failure}\n");
+                failed.push(seed);
+            }
+        }
+        if failed.len() == FAILURES_MAX {
+            break;
+        }
+    }
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    all
 }
 
 /// Also fails if some kind of write was never accepted, a verb never met an incomplete disk, or no action a stage of an import:
@@ -158,8 +175,7 @@ impl Setup<'_> {
 fn assert_holds(first_seed: u64, runs: u64) {
     let chosen = |variable, default| std::env::var(variable).map_or(default, |text| text.parse().unwrap());
     let (first, runs) = (chosen("DUNLIN_RANDOM_SEED", first_seed), chosen("DUNLIN_RANDOM_RUNS", runs));
-    let Reached { accepted, met_fills } =
-        Setup::ALL.search(first..first + runs).unwrap_or_else(|failure| panic!("{failure}"));
+    let Reached { accepted, met_fills } = assert_seeds_pass(first..first + runs);
     println!(
         "{} steps; accepted writes: {accepted:?}; tried while copying behind: {met_fills:?}",
         runs * STEPS_PER_RUN
@@ -213,8 +229,9 @@ mod long {
                 Oracle::Imports => Regression::ForgottenImports,
                 _ => Regression::OldRules,
             };
-            let found = Setup { oracles: &[oracle], regression: Some(regression) }.search(1..2_000);
-            println!("{}\n", found.expect_err(&format!("{oracle:?} does not notice {regression:?}")));
+            let setup = Setup { oracles: &[oracle], regression: Some(regression) };
+            let found = (1..2_000).find_map(|seed| setup.try_seed(seed).err());
+            println!("{}\n", found.unwrap_or_else(|| panic!("{oracle:?} does not notice {regression:?}")));
         }
     }
 }
