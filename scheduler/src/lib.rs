@@ -39,6 +39,7 @@ pub mod maintenance;
 pub mod make_room;
 pub mod place;
 pub mod policy;
+mod queued;
 pub mod reason;
 pub mod replay;
 pub mod request;

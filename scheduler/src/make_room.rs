@@ -6,6 +6,8 @@
 
 mod chain;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 pub use chain::{CHAIN_MOVES_MAX, CHAIN_STEPS_MAX};
@@ -102,6 +104,22 @@ pub fn make_room(
         bounds,
         Permit { may_leave: &|_| true, may_enter: &|_, _| true },
     )
+}
+
+/// The same without the VMs that are exempt from balancing. The plan has no migrations if there is room already.
+pub fn make_room_by_balancer(
+    snapshot: &mut Snapshot,
+    placer: &mut Placer,
+    request: &Request,
+    bounds: &Bounds,
+) -> Option<RoomPlan> {
+    if let Some(pick) = placer.place(snapshot, request) {
+        return Some(RoomPlan { moves: Vec::new(), location: pick.location, cost_mib: 0 });
+    }
+    let exempt: BTreeSet<VmIdx> =
+        snapshot.vms().filter(|(_, row)| row.no_balancing).map(|(vm, _)| vm).collect();
+    let permit = Permit { may_leave: &|vm| !exempt.contains(&vm), may_enter: &|_, _| true };
+    make_room_with(snapshot, placer, request, bounds, permit)
 }
 
 /// The same with only the migrations that are permitted.

@@ -55,6 +55,7 @@ mod long {
     use std::time::Duration;
 
     use anyhow::Context as _;
+    use dunlin_model::Name;
     use dunlin_tests::eventually;
 
     use super::*;
@@ -62,34 +63,74 @@ mod long {
     /// The history has a step for each minute, and a replay needs several.
     const LIMIT: Duration = Duration::from_secs(560);
 
-    /// Both VMs need moves, and there is room for only one of them.
-    #[test]
-    fn room_that_is_made_after_a_failure_goes_to_the_restart() -> anyhow::Result<()> {
+    fn create(fleet: &Fleet, name: &str, options: &str) -> anyhow::Result<String> {
+        fleet.line(&format!("vm create {name} --driver test --start {options}"))
+    }
+
+    /// A cluster with the HA VM `big`, and the name of its host.
+    fn with_big_vm(memory: &str) -> anyhow::Result<(Fleet, Name)> {
         let fleet = Fleet::start(OPTIONS)?;
         dunlin_tests::pool::share(&fleet, "nas", 3)?;
         fleet.line("pool set nas --trust-locks on")?;
-        let create = |name: &str, options: &str| {
-            fleet.line(&format!("vm create {name} --driver test --start {options}"))
-        };
-        create("big", "--memory 50G --ha --ha-lease-pool nas --wait")?;
+        create(
+            &fleet,
+            "big",
+            &format!("--memory {memory} --ha --ha-lease-pool nas --ha-priority 100 --wait"),
+        )?;
         let host = fleet.vm("big")?.status.host_name.context("it has no host")?;
-        fleet.line(&format!("host cordon {host}"))?;
-        create("small", "--count 6 --memory 10G --wait")?;
+        Ok((fleet, host))
+    }
+
+    fn fail(fleet: &Fleet, host: &Name) -> anyhow::Result<()> {
         fleet.line("cluster set --balance auto")?;
         fleet.agent(host.as_str())?.kill()?;
         eventually("the host is down", LIMIT, || match fleet.line("host list") {
             Ok(hosts) if hosts.contains("Down") => Ok(()),
             other => Err(format!("{other:?}")),
-        })?;
-        create("other", "--memory 35G")?;
+        })
+    }
+
+    /// Waits until `big` has left the failed host, while `rival` gets no other one.
+    fn big_comes_first(fleet: &Fleet, failed: &Name, rival: &str) -> anyhow::Result<()> {
         eventually("the VM runs elsewhere", LIMIT, || {
-            let [big, other] = ["big", "other"].map(|name| fleet.vm(name).map(|vm| vm.status.host_name));
-            assert!(matches!(other, Ok(None)), "another VM has taken the room");
+            let [big, rival] = ["big", rival].map(|name| fleet.vm(name).map(|vm| vm.status.host_name));
+            assert!(!matches!(rival, Ok(Some(host)) if host != *failed), "another VM has taken the room");
             match big {
-                Ok(Some(now)) if now != host => Ok(()),
+                Ok(Some(now)) if now != *failed => Ok(()),
                 waits => Err(format!("{waits:?}")),
             }
         })
+    }
+
+    /// Both VMs need moves, and there is room for only one of them.
+    #[test]
+    fn room_that_is_made_after_a_failure_goes_to_the_restart() -> anyhow::Result<()> {
+        let (fleet, host) = with_big_vm("50G")?;
+        fleet.line(&format!("host cordon {host}"))?;
+        create(&fleet, "small", "--count 6 --memory 10G --wait")?;
+        fail(&fleet, &host)?;
+        create(&fleet, "other", "--memory 35G")?;
+        big_comes_first(&fleet, &host, "other")
+    }
+
+    /// `low` fits at once, but after it no moves would make room for `big`. `tiny` is in nobody's way.
+    #[test]
+    fn a_restart_leaves_the_room_that_moves_can_make_for_a_higher_priority() -> anyhow::Result<()> {
+        let (fleet, host) = with_big_vm("45G")?;
+        let others = ["host-1", "host-2", "host-3"].into_iter().filter(|other| *other != host.as_str());
+        let others = others.collect::<Vec<_>>().join(" ");
+        fleet.line(&format!("host cordon {others}"))?;
+        create(&fleet, "low", "--memory 14G --ha --ha-lease-pool nas --ha-priority 1 --wait")?;
+        create(&fleet, "tiny", "--memory 128M --ha --ha-lease-pool nas --ha-priority 0 --wait")?;
+        fleet.line(&format!("host uncordon {others}"))?;
+        fleet.line(&format!("host cordon {host}"))?;
+        create(&fleet, "small", "--count 5 --memory 14G --wait")?;
+        fail(&fleet, &host)?;
+        big_comes_first(&fleet, &host, "low")?;
+        let [big, tiny] = ["big", "tiny"].map(|name| fleet.vm(name));
+        let (big, tiny) = (big?.status, tiny?.status);
+        assert!(tiny.host_name.is_some_and(|now| now != host) && tiny.since <= big.since);
+        Ok(())
     }
 
     #[test]

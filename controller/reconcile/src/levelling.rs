@@ -22,6 +22,7 @@ use dunlin_scheduler::{HostIdx, Snapshot};
 use dunlin_state::State;
 
 use crate::ha::restart;
+use crate::mirror;
 
 /// Expected downtime of a migration, ms. QEMU aims at it.
 const DOWNTIME_MS: u64 = 300;
@@ -109,6 +110,7 @@ pub(crate) fn failures(state: &State) -> u32 {
 pub(crate) fn plan(state: &State, snapshot: &mut Snapshot, level: Eagerness) -> BalancePlan {
     let now = Timestamp(snapshot.now_ms);
     let (history, waiting) = (history(state, now), waiting::waiting(state, snapshot));
+    snapshot.hold_queued(&mirror::queued(state, snapshot));
     let not_refilled = &not_refilled(state, snapshot, now);
     let ask =
         Ask { level, budgets: budgets(state), waiting: Some(&waiting), not_refilled, ..Ask::new(&history) };
@@ -133,12 +135,13 @@ fn not_refilled(state: &State, snapshot: &Snapshot, now: Timestamp) -> Vec<HostI
         || state.active_tasks().any(|task| matches!(task.spec.act, Act::Drain | Act::Maintain(_)));
     let hosts = state.hosts().filter(|host| all || now.millis_since(host.status.since) < PROVEN_MS);
     let hosts = hosts.filter_map(|host| snapshot.find_host(host.metadata.uid));
-    hosts.chain(waiting::planned(state, snapshot).map(|step| step.to)).collect()
+    hosts.chain(mirror::queued(state, snapshot).into_iter().map(|step| step.to)).collect()
 }
 
 /// Which hosts could be emptied now, and how. Hosts stay in use as room for failures, or because they have disks or saved
 /// memory of VMs that do not run. No other host is kept in use.
-pub(crate) fn consolidation(state: &State, snapshot: &Snapshot, level: Eagerness) -> BalancePlan {
+pub(crate) fn consolidation(state: &State, snapshot: &mut Snapshot, level: Eagerness) -> BalancePlan {
+    snapshot.hold_queued(&mirror::queued(state, snapshot));
     let history = history(state, Timestamp(snapshot.now_ms));
     let ask = Ask { level, budgets: budgets(state), ..Ask::new(&history) };
     let kept = with_stopped_vms(state).collect();

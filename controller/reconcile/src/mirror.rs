@@ -12,6 +12,7 @@ use dunlin_model::observed::{ObservedVm, SendProgress, SendState};
 use dunlin_model::vm::{Disk, DiskSource, Vm};
 use dunlin_model::{Level, Name, Timestamp, VmId};
 use dunlin_scheduler::snapshot::{HostEntry, HostIdx, HostState, VmIdx};
+use dunlin_scheduler::waves::Step;
 use dunlin_scheduler::{Request, Snapshot};
 use dunlin_state::{Lookup, State};
 
@@ -62,6 +63,17 @@ pub(crate) fn from_kept(
         return of(state, observed, now);
     }
     Mirror::current(kept, state, observed, now).with_history(state, observed)
+}
+
+/// The migrations that have a destination, but no reservation there yet.
+pub(crate) fn queued(state: &State, snapshot: &Snapshot) -> Vec<Step> {
+    let planned =
+        state.active_migrations().filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel);
+    let step = |m: &Migration| {
+        let vm = snapshot.find_vm(m.spec.vm).filter(|vm| snapshot.vm(*vm).at.is_some())?;
+        Some(Step { vm, to: snapshot.find_host(state.host_named(m.spec.to.as_ref()?)?.metadata.uid)? })
+    };
+    planned.filter_map(step).collect()
 }
 
 /// Sets the loads of all VMs, and the times of their last migrations.

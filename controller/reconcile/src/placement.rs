@@ -5,6 +5,7 @@ mod batch;
 mod clone_host;
 mod destinations;
 mod gang;
+mod kept_room;
 mod start_order;
 mod waiting;
 
@@ -26,6 +27,7 @@ use batch::Batch;
 pub use clone_host::suits_clone;
 pub(crate) use destinations::asked_by;
 pub use gang::{GangError, place_together};
+use kept_room::KeptRoom;
 use start_order::Turns;
 use waiting::Waiting;
 
@@ -74,8 +76,7 @@ impl Placement {
         }
         let mirror = Mirror::current(&mut self.mirror, state, observed, now);
         let mut places = Places::new(mirror, pending.len());
-        let making_room = restart::hosts_making_room(state, now).into_iter();
-        places.for_restarts = making_room.filter_map(|host| places.snapshot.find_host(host)).collect();
+        places.kept = KeptRoom::new(state, now, |vm| obstacle(state, observed, vm).is_some());
         let has_restarts = pending.iter().any(|vm| order::is_restart(vm));
         let (holders, mut pending) = (holders(state, delayed), pending.into_iter());
         let has_holders = !holders.is_empty();
@@ -226,8 +227,7 @@ struct Places<'a> {
     planned: &'a mut BTreeSet<VmId>,
     placer: Option<Placer>,
     unheard: Vec<HostIdx>,
-    /// The hosts that take only restarts, since room is being made for one.
-    for_restarts: Vec<HostIdx>,
+    kept: KeptRoom<'a>,
     standby: Standby,
     /// The cost of `standby` for the first VM, which has to look at all hosts.
     first_cost: Option<usize>,
@@ -243,7 +243,7 @@ impl<'a> Places<'a> {
             planned,
             placer,
             unheard,
-            for_restarts: Vec::new(),
+            kept: KeptRoom::default(),
             standby: Standby::default(),
             first_cost: None,
             refusals: Vec::new(),
@@ -261,8 +261,7 @@ impl<'a> Places<'a> {
     ) -> Vec<Command> {
         // A VM that has no place now may have one as soon as all hosts have reported. So it is not told that there is none, and is tried again.
         let early = !self.unheard.is_empty() && now.millis_since(observed.since()) < NEW_MS;
-        // What finds no room beside these may find some without any change that `waiting` follows.
-        let has_holders = !holders.is_empty() || !self.for_restarts.is_empty();
+        let has_holders = !holders.is_empty();
         let mut commands = Vec::new();
         while self.refusals.len().max(commands.len()) < PLACED_PER_STEP_MAX
             && self.has_time()
@@ -283,7 +282,8 @@ impl<'a> Places<'a> {
                 },
             };
             commands.extend(waiting.explain(vm, reason, message, now));
-            if !has_holders {
+            // A VM that finds no room beside these may find some without any change that `waiting` follows.
+            if !has_holders && self.kept.is_empty() {
                 waiting.refused(vm);
             }
         }
@@ -336,8 +336,9 @@ impl<'a> Places<'a> {
         self.planned.insert(vm.metadata.uid);
         let mut request = mirror::start_request(state, self.snapshot, vm);
         (request.closed, request.closed_for) = (self.unheard.clone(), Reason::Unheard);
-        if !self.for_restarts.is_empty() && !order::is_restart(vm) {
-            let closed = BTreeSet::from_iter(self.unheard.iter().chain(&self.for_restarts).copied());
+        let kept = self.kept.closed_to(state, self.snapshot, vm);
+        if !kept.is_empty() {
+            let closed = BTreeSet::from_iter(self.unheard.iter().copied().chain(kept));
             (request.closed, request.closed_for) = (closed.into_iter().collect(), Reason::Closed);
         }
         mirror::close_other_cpus(state, self.snapshot, vm, &mut request);
@@ -355,6 +356,7 @@ impl<'a> Places<'a> {
                 self.first_cost.get_or_insert(self.standby.cost());
                 if let Some((host, location)) = decision.host().zip(decision.location()) {
                     self.snapshot.accept(&request, location);
+                    self.kept.accept(state, vm, location.host);
                     let (uid, generation) = (vm.metadata.uid, vm.metadata.generation);
                     let (incarnation, why) = (vm.status.incarnation, Some(record::boxed(&decision)));
                     commands.push(Command::BindVm { vm: uid, generation, incarnation, host, why });

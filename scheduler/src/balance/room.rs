@@ -15,15 +15,13 @@ use crate::place::Placer;
 use crate::request::Request;
 use crate::snapshot::{HostIdx, HostState, Location, Snapshot, VmIdx};
 use crate::spare::{Standby, why_not_spare};
-use crate::waves::{Step, location};
+use crate::waves::Step;
 
 /// VMs that wait only for room, and what else decides how it is made.
 #[derive(Clone, Debug, Default)]
 pub struct Waiting {
     /// Their requests, in the order in which they get a host. Each may cost a search of some milliseconds, so the caller chooses a few.
     pub requests: Vec<Request>,
-    /// Migrations that were asked for and have no reservation yet. They may make the room already.
-    pub planned: Vec<Step>,
     /// VMs that are to stay, because a user has dismissed their move.
     pub dismissed: BTreeSet<VmId>,
     /// Those that are restarted after a failure. They may exceed the hourly limit, and move VMs that have moved recently.
@@ -88,25 +86,14 @@ impl Search {
 
     fn future(&self, waiting: &Waiting) -> Future {
         let now = &self.table.fleet;
-        let (mut fleet, mut movable) = (now.clone(), vec![false; now.vm_slots()]);
+        let mut movable = vec![false; now.vm_slots()];
         for (vm, row) in now.vms() {
-            if let Some(held) = row.held {
-                fleet.move_to(vm, held);
-            }
             movable[vm.at()] =
                 row.at.is_some_and(|at| matches!(self.rests(vm, at.host), None | Some(Why::Resting)))
                     && self.cost(vm).is_some()
                     && !waiting.dismissed.contains(&row.uid);
         }
-        let mut planned = waiting.planned.clone();
-        while let Some((at, place)) =
-            planned.iter().enumerate().find_map(|(at, step)| Some((at, place_of(&fleet, *step)?)))
-        {
-            let vm = planned.remove(at).vm;
-            fleet.move_to(vm, place);
-            movable[vm.at()] = false;
-        }
-        Future { fleet, placer: Placer::new(), standby: Standby::default(), movable }
+        Future { fleet: now.after(&[]), placer: Placer::new(), standby: Standby::default(), movable }
     }
 
     /// A plan after which the VM starts. It has no migrations if there is room already.
@@ -156,12 +143,6 @@ impl Search {
         }
         Some(moves)
     }
-}
-
-/// The place of the VM on the step's destination, if that takes it.
-fn place_of(fleet: &Snapshot, step: Step) -> Option<Location> {
-    let request = Request { may_part: true, ..Request::to_move(fleet, step.vm) };
-    filter::refuse(fleet, &request, step.to).is_none().then(|| location(fleet, step))?
 }
 
 /// Would a host in standby take the VM? Power saving wakes it then, and no VM has to move.

@@ -9,7 +9,7 @@ use dunlin_model::numbers::{cpus, plural};
 use dunlin_model::vm::{HOST_DOWN, Vm, VmPhase};
 use dunlin_model::{Kind, Name};
 use dunlin_scheduler::explain::remedies;
-use dunlin_scheduler::make_room::{Bounds, RoomMove, make_room};
+use dunlin_scheduler::make_room::{Bounds, RoomMove, make_room_by_balancer};
 use dunlin_scheduler::place::Placer;
 use dunlin_scheduler::policy::Weights;
 use dunlin_scheduler::score::score;
@@ -138,7 +138,7 @@ fn would_help(snapshot: &Snapshot, request: &Request) -> Vec<String> {
 
 /// Moves of other VMs that would make room for this one.
 fn moves_for_room(snapshot: &mut Snapshot, request: &Request) -> Vec<PlannedMove> {
-    let Some(plan) = make_room(snapshot, &mut Placer::new(), request, &Bounds::default()) else {
+    let Some(plan) = make_room_by_balancer(snapshot, &mut Placer::new(), request, &Bounds::default()) else {
         return Vec::new();
     };
     let name = |location: Location| snapshot.host(location.host).name.clone();

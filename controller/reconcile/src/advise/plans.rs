@@ -85,7 +85,7 @@ pub fn balance_plan(fleet: &FleetView<'_>, goal: BalanceGoal) -> (BalancePlan, V
     let mut snapshot = fleet.mirror();
     let level = goal.level.unwrap_or_else(|| levelling::eagerness(fleet.state));
     let plan = if goal.consolidate {
-        levelling::consolidation(fleet.state, &snapshot, level)
+        levelling::consolidation(fleet.state, &mut snapshot, level)
     } else {
         levelling::plan(fleet.state, &mut snapshot, level)
     };

@@ -1,18 +1,14 @@
 //! Finds room for the restart of a VM that still has a host. Placement, eviction, the forecast and power saving all use this.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use dunlin_model::VmId;
 use dunlin_model::host::{Host, HostPhase};
-use dunlin_model::migration::{Migration, MigrationCause};
 use dunlin_model::vm::{Vm, VmPhase, VncPort};
-use dunlin_model::{HostId, Timestamp, VmId};
 use dunlin_scheduler::{HostIdx, Reason, Snapshot, place};
 use dunlin_state::{Lookup, State};
 
 use super::order::{is_restart, rank};
-
-/// How long after a migration the balancer's next wave may still come, ms: a few of its rounds.
-const NEXT_WAVE_MS: u64 = 60_000;
 
 /// Takes the VM from its host in the snapshot, and gives it room on another one. Returns what keeps the others from taking it;
 /// [`Reason::Closed`] stands for its display port.
@@ -101,22 +97,4 @@ pub(crate) fn is_impending(state: &State) -> bool {
 /// The VMs that have lost their host, and have no other one yet.
 pub(crate) fn pending(state: &State) -> impl Iterator<Item = &Vm> {
     state.lookup::<Vm>(Lookup::Phase(VmPhase::Pending as usize)).filter(|vm| is_restart(vm))
-}
-
-/// The hosts between which the balancer moves VMs to make room while a restart waits. Another start there could take that room.
-pub(crate) fn hosts_making_room(state: &State, now: Timestamp) -> BTreeSet<HostId> {
-    let Some(since) = pending(state).map(|vm| vm.status.since).min() else { return BTreeSet::new() };
-    let makes_room = |m: &&Migration| {
-        let predicted = m.spec.grounds.as_ref().map(|grounds| &grounds.predicted);
-        let is_recent = m.status.history.last().is_some_and(|(_, at)| now.millis_since(*at) < NEXT_WAVE_MS);
-        m.spec.cause == MigrationCause::Balance
-            && m.metadata.created >= since
-            && predicted.is_some_and(|effect| effect.pain_after_milli >= effect.pain_before_milli)
-            && (is_recent || !m.status.phase.is_terminal())
-    };
-    let ends = |m: &Migration| {
-        let to = m.spec.to.as_ref().and_then(|name| state.host_named(name)).map(|host| host.metadata.uid);
-        [m.status.from.or_else(|| state.vm(m.spec.vm)?.status.host), to]
-    };
-    state.migrations().filter(makes_room).flat_map(ends).flatten().collect()
 }

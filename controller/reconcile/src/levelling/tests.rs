@@ -95,6 +95,20 @@ fn an_approved_move_that_cannot_start_is_cancelled() {
     assert_eq!(left, [1, 0]);
 }
 
+/// `balance apply` twice in a row: the moves of the first plan have no reservation yet.
+#[test]
+fn a_plan_counts_the_moves_that_are_queued() {
+    let mut fleet = Fleet::new(BalanceMode::Off);
+    fleet.run_at(60, 100);
+    let (_, moves) = balance_plan(&fleet.view(), BalanceGoal::default());
+    assert_eq!(moves.len(), 2);
+    for found in &moves {
+        let (key, write) = crate::level_by(&fleet.state, found);
+        fleet.ok(&Command::Write { key, write });
+    }
+    assert_eq!(planned_moves(&fleet), 0);
+}
+
 #[test]
 fn room_is_planned_on_request_while_balancing_is_off() {
     let mut fleet = crowded(BalanceMode::Off, Level::NEWEST);

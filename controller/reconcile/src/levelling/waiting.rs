@@ -5,11 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dunlin_model::Timestamp;
-use dunlin_model::migration::MigrationPhase;
 use dunlin_model::vm::{Vm, VmPhase};
 use dunlin_scheduler::balance::Waiting;
 use dunlin_scheduler::snapshot::{Amounts, HostState};
-use dunlin_scheduler::waves::Step;
 use dunlin_scheduler::{Reason, Snapshot};
 use dunlin_state::{Lookup, State};
 
@@ -45,7 +43,6 @@ pub(super) fn waiting(state: &State, snapshot: &mut Snapshot) -> Waiting {
     });
     Waiting {
         requests: requests.collect(),
-        planned: planned(state, snapshot).collect(),
         dismissed: dismissals(state, now).map(|spec| spec.vm).collect(),
         restarts,
     }
@@ -102,14 +99,4 @@ fn in_turn(mut vms: Vec<&Vm>, now: Timestamp) -> Vec<&Vm> {
     let mut chosen: Vec<&Vm> = first.iter().chain(others).map(|(_, vm)| *vm).collect();
     chosen.sort_by_key(precedence);
     chosen
-}
-
-/// The migrations that have a destination, but no reservation there yet.
-pub(super) fn planned<'a>(state: &'a State, snapshot: &'a Snapshot) -> impl Iterator<Item = Step> + 'a {
-    let planned =
-        state.active_migrations().filter(|m| m.status.phase == MigrationPhase::Planned && !m.status.cancel);
-    planned.filter_map(|m| {
-        let vm = snapshot.find_vm(m.spec.vm).filter(|vm| snapshot.vm(*vm).at.is_some())?;
-        Some(Step { vm, to: snapshot.find_host(state.host_named(m.spec.to.as_ref()?)?.metadata.uid)? })
-    })
 }

@@ -123,12 +123,12 @@ fn a_chain_is_finished_wave_by_wave() {
 
 #[test]
 fn a_migration_under_way_is_waited_for() {
-    let (mut fleet, mut waiting) = cluster(&[(16, &[6]), (16, &[6]), (16, &[6]), (16, &[6])], 12);
+    let (mut fleet, waiting) = cluster(&[(16, &[6]), (16, &[6]), (16, &[6]), (16, &[6])], 12);
     let mut reserved = fleet.clone();
     reserved.hold(VmIdx::of(0), on(1));
     assert_eq!(moves(&reserved, &waiting), NOTHING);
     fleet.tie(VmIdx::of(0), "it is being migrated".to_owned());
-    waiting.planned.push(Step { vm: VmIdx::of(0), to: HostIdx::of(1) });
+    fleet.hold_queued(&[Step { vm: VmIdx::of(0), to: HostIdx::of(1) }]);
     assert_eq!(moves(&fleet, &waiting), NOTHING);
 }
 
