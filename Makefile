@@ -1,6 +1,6 @@
 # What one does here. Everything is in the scripts: tests/install, tests/guest/build, tests/demo, tests/run, .ci/run.
 
-.PHONY: help build portal portal-pictures demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package rpm image install guest
+.PHONY: help build portal portal-pictures demo demo-down demo-drivers demo-drivers-down demo-storage demo-storage-down test test-long test-release test-nested test-package test-clients test-install lint bench chaos power-cuts storage-kills ha-load fuzz sim package rpm image install guest
 
 # The program as `make test` builds it, so that neither builds it again. There are no examples, but asking for them gives the
 # dependencies the features that the tests add.
@@ -51,6 +51,9 @@ test: ## the gate: every feature once, with real guests, and the checks of the H
 
 test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation writes faults ha ha-nested san server storage sources directories drivers clients libvirt debian networks terraform hardware arm64 packages kubernetes rest other-qemu
 	tests/run long $(PART)
+
+test-release: ## all that a release has to pass, with a table of parts, commits and times; continues where it was interrupted; PART=... repeats parts
+	tests/release $(PART)
 
 test-nested: ## drivers on real KVM and on a real Xen, pools on a real NFS server, each on a nested machine; up to an hour
 	tests/nested/kvm
