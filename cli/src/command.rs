@@ -264,10 +264,17 @@ pub(crate) enum Noun {
     },
     /// Print the table of public error codes
     Errors,
+    /// Print a page of the manual, or list its pages
+    ///
+    /// Needs no cluster. Every controller also serves the manual at /docs, with search, and the portal links to it.
+    Manual {
+        /// Name of the page, such as networks or docs/networks.md
+        page: Option<String>,
+    },
 }
 
 impl Noun {
-    /// Runs a command that needs a session.
+    /// Runs a command that needs a session. `main` runs the daemons and the local cluster, because they need another runtime.
     pub(crate) fn run(self, session: &Session) -> Running<'_> {
         match self {
             Self::Cluster(verb) => boxed::cluster(session, verb),
@@ -320,7 +327,6 @@ impl Noun {
             Self::Event(verb) => boxed::event(session, verb),
             Self::Controller(ControllerArgs { verb: Some(verb), .. }) => boxed::controller(session, verb),
             Self::Backup(args) => boxed::backup(session, args, offline::check),
-            // `main` runs the daemons and the local cluster, because they need another runtime.
             Self::Controller(_)
             | Self::Agent(_)
             | Self::LeaseDaemon(_)
@@ -336,6 +342,7 @@ impl Noun {
             | Self::Admin(_)
             | Self::Completions { .. }
             | Self::Terraform(_)
+            | Self::Manual { .. }
             | Self::Errors => Box::pin(async { Ok(()) }),
         }
     }

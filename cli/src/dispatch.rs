@@ -1,7 +1,7 @@
 //! Runs the command, and opens a session if it needs one.
 
 use crate::command::{Cli, Noun};
-use crate::{offline, setup};
+use crate::{manual, offline, setup};
 use dunlin_client::ContextError;
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
@@ -21,6 +21,7 @@ pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failu
         Noun::Ca(CaVerb::Init { dir, members }) => return offline::init(&dir, &members),
         Noun::Completions { shell } => return completions(shell),
         Noun::Errors => return output::line(&dunlin_commands::errors::table()),
+        Noun::Manual { page } => return manual::print(page.as_deref()).await,
         Noun::Simulate(args) if args.from_history.is_none() => return simulate::run(&args, format),
         // Without a desktop, `xdg-open` would spend the link on a browser for terminals.
         Noun::Portal(ref mut args) => args.no_browser |= !around.has_desktop,

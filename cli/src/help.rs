@@ -12,18 +12,23 @@ use clap::{Command, CommandFactory as _, FromArgMatches as _};
 use crate::command::Cli;
 use crate::habits;
 
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("Guests", "vm snapshot template image migration timed-action source"),
     ("Storage and networks", "pool volume site network security-group floating-address"),
     ("Hosts and cluster", "host device-class cluster ha balance driver backup restore simulate"),
     ("Monitoring", "portal doctor selftest top alarm advice event task explain notifier support-bundle"),
     ("Users and rights", "login logout whoami user role binding project directory api-token audit"),
-    ("Automation", "get apply diff delete libvirt terraform completions errors"),
+    ("Automation", "get apply diff delete libvirt terraform completions"),
     (
         "Installation",
         "init token join leave set-address up down controller agent lease-daemon admin ca context",
     ),
+    ("Documentation", "manual errors"),
 ];
+
+/// The options of `vm create` that `-h` shows, by their long names. It has over a hundred, and `--help` shows them all.
+const COMMON_OF_VM_CREATE: &str = "mem-mib cpus disk nic template count user ssh-key user-data os uefi secure-boot tpm \
+    vnc guest-agent driver ha host label project start wait";
 
 /// Each is shown in the help of the command that it begins with.
 const EXAMPLES: &[&str] = &[
@@ -53,6 +58,7 @@ const EXAMPLES: &[&str] = &[
     "network create blue --subnet 10.90.0.0/24",
     "host drain host-2 --wait",
     "event list --vm web --since 2h",
+    "manual networks",
 ];
 
 /// Parses the command line, also in the style of other tools. The error is the help or the refusal.
@@ -149,7 +155,16 @@ fn described(verb: Command, noun: &str) -> Command {
             _ => argument,
         }
     });
+    let verb = if path == "vm create" { with_only_common(verb, COMMON_OF_VM_CREATE) } else { verb };
     with_examples(verb, &path)
+}
+
+/// Leaves all other options out of `-h`, whose own line points to `--help`.
+fn with_only_common(verb: Command, common: &str) -> Command {
+    verb.mut_args(|argument| {
+        let is_rare = argument.get_long().is_some_and(|long| !common.split(' ').any(|name| name == long));
+        if is_rare { argument.hide_short_help(true) } else { argument }
+    })
 }
 
 /// Adds the examples that begin with these words.
@@ -176,6 +191,16 @@ mod tests {
         {
             assert_eq!(help.matches(&format!("\n  {noun} ")).count(), 1, "{noun}: {help}");
         }
+    }
+
+    #[test]
+    fn the_short_help_of_vm_create_fits_on_two_screens() {
+        let [short, long] = ["-h", "--help"].map(|flag| output(&format!("vm create {flag}")).unwrap());
+        assert!(short.lines().count() <= 100, "{short}");
+        for option in COMMON_OF_VM_CREATE.split(' ') {
+            assert!(short.contains(&format!("--{option}")), "{option}: {short}");
+        }
+        assert!(!short.contains("--numa-nodes") && long.contains("--numa-nodes"));
     }
 
     #[test]

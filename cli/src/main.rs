@@ -12,6 +12,7 @@ mod dispatch;
 mod habits;
 mod help;
 mod local;
+mod manual;
 mod offline;
 mod program;
 mod setup;

@@ -15,9 +15,19 @@ use std::{env, fs, io};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-/// What the portal is built from, relative to the root of the repository.
-const SOURCES: [&str; 5] =
-    ["web/package.json", "web/package-lock.json", "web/tsconfig.json", "web/build.ts", "web/src"];
+/// What the portal and the manual are built from, relative to the root of the repository.
+const SOURCES: [&str; 10] = [
+    "README.md",
+    "SECURITY.md",
+    "docs",
+    "web/README.md",
+    "web/build.ts",
+    "web/manual",
+    "web/package-lock.json",
+    "web/package.json",
+    "web/src",
+    "web/tsconfig.json",
+];
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-env-changed=DUNLIN_PORTAL");

@@ -1,5 +1,5 @@
-//! Serves the files of the portal, whose source is in `web`. The portal is an ordinary client of the REST API, so this crate knows nothing
-//! of the cluster.
+//! Serves the files of the portal and of the manual, which `web` builds. The portal is an ordinary client of the REST API, so this crate
+//! knows nothing of the cluster.
 
 mod source;
 
@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
-use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 
 use source::Source;
 
@@ -16,6 +16,7 @@ const SOURCE: Source = include!(concat!(env!("OUT_DIR"), "/source.rs"));
 const INDEX: &str = "/index.html";
 /// Files in here have a hash of their content in their name.
 const ASSETS: &str = "/assets/";
+const MANUAL: &str = "/docs/";
 const LICENSES: &str = "/licenses.txt";
 /// Shown instead of the portal by a program that was built without it.
 const MISSING: &str = include_str!("missing.html");
@@ -26,6 +27,9 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'u
 
 /// Answers with a file of the portal where no route has an answer. Every view has a URL, and all of them get the same page.
 pub async fn serve(request: Request, next: Next) -> Response {
+    if let Some(page) = rendered_page(&request) {
+        return Redirect::temporary(&page).into_response();
+    }
     let file = file_for(&request).map(str::to_owned);
     let takes_gzip = lists(request.headers(), header::ACCEPT_ENCODING, "gzip");
     let response = next.run(request).await;
@@ -37,12 +41,28 @@ pub async fn serve(request: Request, next: Next) -> Response {
     }
 }
 
+/// A page of the manual as Markdown, by its name without the extension. None if there is none, or if this build has no portal.
+pub async fn manual_page(name: &str) -> Option<String> {
+    let file = SOURCE.read(&format!("{MANUAL}{name}.md"), false).await?;
+    String::from_utf8(file.data.into_owned()).ok()
+}
+
+/// Where a browser finds the page that it requests as `/docs`, or as older releases name it in their messages.
+fn rendered_page(request: &Request) -> Option<String> {
+    let page = match request.uri().path() {
+        "/docs" | MANUAL => "index",
+        path => path.strip_prefix(MANUAL)?.strip_suffix(".md")?,
+    };
+    (page == "index" || lists(request.headers(), header::ACCEPT, "text/html"))
+        .then(|| format!("{MANUAL}{page}.html"))
+}
+
 fn file_for(request: &Request) -> Option<&str> {
     let path = request.uri().path();
     if !matches!(*request.method(), Method::GET | Method::HEAD) || path.starts_with("/v1/") {
         return None;
     }
-    if path.starts_with(ASSETS) || path == LICENSES {
+    if path.starts_with(ASSETS) || path.starts_with(MANUAL) || path == LICENSES {
         return Some(path);
     }
     (path == "/" || lists(request.headers(), header::ACCEPT, "text/html")).then_some(INDEX)
@@ -79,6 +99,8 @@ fn media_type(path: &str) -> &'static str {
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
+        Some("png") => "image/png",
+        Some("json") => "application/json",
         Some("woff2") => "font/woff2",
         _ => "text/plain; charset=utf-8",
     }
@@ -108,6 +130,17 @@ mod tests {
         assert_eq!(file("GET", "/vms/web", "*/*"), None);
         assert_eq!(file("GET", "/v1/vms/gone", "text/html"), None);
         assert_eq!(file("POST", "/", "text/html"), None);
+    }
+
+    #[test]
+    fn browsers_get_the_rendered_page_of_the_manual() {
+        let page = |path: &str, accept: &str| {
+            rendered_page(&Request::get(path).header(header::ACCEPT, accept).body(Body::empty()).unwrap())
+        };
+        assert_eq!(page("/docs", "*/*").as_deref(), Some("/docs/index.html"));
+        assert_eq!(page("/docs/numa.md", "text/html").as_deref(), Some("/docs/numa.html"));
+        assert_eq!(page("/docs/numa.md", "*/*"), None);
+        assert_eq!(page("/docs/numa.html", "text/html"), None);
     }
 
     #[tokio::test]
