@@ -1,8 +1,9 @@
-// Bundles src into dist: the page, its assets with hashed names, and the licenses of the libraries in them.
+// Bundles src into dist: the page, its assets with hashed names, the manual, and the licenses of the libraries in them.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, relative } from "node:path";
 import { build, type Metafile } from "esbuild";
+import { render } from "./manual/render.ts";
 
 const ENTRIES = ["src/main.tsx", "src/favicon.svg"];
 const NOTICE_FILE = /\/((un)?licen[cs]e|copying|notice|authors)[^/]*$/i;
@@ -36,24 +37,32 @@ function noticeFiles(folder: string, inputs: string[]): string[] {
 function copyrightComments(inputs: string[]): string[] {
   const sources = inputs.filter((input) => /\.([cm]?js|css)$/.test(input)).map((input) => readFileSync(input, "utf8"));
   const comments = sources.flatMap((source) => source.match(/^\/\*[^]*?\*\/|(^\/\/.*\n)+/gm) ?? []);
-  return [...new Set(comments.filter((comment) => /copyright|\(c\) \d{4}/i.test(comment)))];
+  return [...new Set(comments.filter((comment) => /copyright|©|\(c\) \d{4}/i.test(comment)))];
+}
+
+/** For a package that was published without a license file. */
+function standardTerms(name?: string, license?: string): string {
+  if (license === "Unlicense") return "Its authors have dedicated it to the public domain: https://unlicense.org";
+  if (license !== "MIT") throw new Error(`the package ${name} has no license file`);
+  const text = readFileSync("node_modules/react/LICENSE", "utf8");
+  return `--- MIT (standard text: the package has no file)\n\n${text.slice(text.indexOf("Permission is"))}`;
 }
 
 function notice(folder: string, inputs: string[]): string {
   const manifest = JSON.parse(readFileSync(`${folder}/package.json`, "utf8")) as Record<string, string>;
   const [{ name, version, license }, files] = [manifest, noticeFiles(folder, inputs)];
   const comments = copyrightComments(inputs);
-  if (files.length === 0 && license !== "Unlicense") throw new Error(`the package ${name} has no license file`);
+  const terms = files.length === 0 ? [standardTerms(name, license)] : [];
   return [
     `${name} ${version} (${license}), https://www.npmjs.com/package/${name}/v/${version}`,
     ...files.map((file) => `--- ${relative(folder, file)}\n\n${readFileSync(file, "utf8")}`),
-    ...(files.length === 0 ? ["Its authors have dedicated it to the public domain: https://unlicense.org"] : []),
+    ...terms,
     ...(comments.length > 0 ? ["--- Notices in its source files", ...comments] : []),
   ].join("\n\n");
 }
 
-function licenses({ inputs }: Metafile): string {
-  const paths = Object.keys(inputs).sort();
+function licenses(inputs: string[]): string {
+  const paths = [...new Set(inputs)].sort();
   const folderOf = (input: string): string | undefined => input.match(/^.*node_modules\/(@[^/]+\/)?[^/]+/)?.[0];
   const folders = [...new Set(paths.flatMap((path) => folderOf(path) ?? []))];
   const notices = folders.map((folder) =>
@@ -63,7 +72,7 @@ function licenses({ inputs }: Metafile): string {
     ),
   );
   const introduction =
-    "The portal of Dunlin contains these libraries, unchanged. The source code of each is at its address.";
+    "The portal and the manual of Dunlin contain these libraries, unchanged. The source code of each is at its address.";
   return [introduction, ...notices].join(`\n\n${"=".repeat(80)}\n`);
 }
 
@@ -87,4 +96,4 @@ const { metafile } = await build({
   logLevel: "warning",
 });
 writeFileSync("dist/index.html", page(metafile));
-writeFileSync("dist/licenses.txt", licenses(metafile));
+writeFileSync("dist/licenses.txt", licenses([...Object.keys(metafile.inputs), ...(await render("dist/docs"))]));

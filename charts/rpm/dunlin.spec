@@ -119,6 +119,7 @@ fi
 /usr/share/fish/vendor_completions.d/dunlin.fish
 /usr/share/zsh/site-functions/_dunlin
 %doc /usr/share/man/man1/*
+%doc /usr/share/doc/dunlin
 %dir /usr/share/dunlin
 %license /usr/share/dunlin/licenses
 

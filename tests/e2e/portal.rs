@@ -49,6 +49,11 @@ fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
 }
 
 #[test]
+fn the_manual_is_read_and_searched() -> anyhow::Result<()> {
+    sealed::run(|_| run("manual.spec.ts", 1, "test"))
+}
+
+#[test]
 fn users_switch_clusters_and_keep_recovery_plans() -> anyhow::Result<()> {
     sealed::run(|_| {
         let [first, second] = crate::contexts::two_clusters(1)?;

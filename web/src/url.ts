@@ -45,3 +45,5 @@ export function useRoute(): { name: string; tab?: string } {
   const { name = "", tab } = useParams<{ name?: string; tab?: string }>();
   return { name, tab };
 }
+
+export const manualUrl = (page: string): string => `/docs/${page}.html`;

@@ -76,7 +76,7 @@ impl RefusalCause {
                 "keep a rehearsal away from the hosts, or use `--new-identity` for it; after a real restore, stop the old controllers"
             }
             (Self::NewerState, _) => {
-                "the controllers were set back: unless others still run this cluster, stop them and run `dunlin restore --in-place` on one, again until the host is accepted (docs/troubleshooting.md). Its VMs keep running"
+                "the controllers were set back: unless others still run this cluster, stop them and run `dunlin restore --in-place` on one, again until the host is accepted (see `dunlin manual troubleshooting`). Its VMs keep running"
             }
             (Self::NotInBackup, _) => {
                 "before you uncordon hosts, restart its agent with a token from `dunlin token create` in DUNLIN_TOKEN: it may run VMs that the backup places elsewhere"

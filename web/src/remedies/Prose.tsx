@@ -5,6 +5,7 @@ import { Link } from "wouter";
 import { ANYWHERE, useCan } from "../api/account";
 import { capitalized, withLocalTimes } from "../format";
 import { closeDialog } from "../ui/Dialog";
+import { manualUrl } from "../url";
 import { partsOf, type Subject } from "./parse";
 
 interface Props {
@@ -21,6 +22,13 @@ function WithRemedies({ text, about }: Props): ReactNode {
   return partsOf(text, about, (verb, kind) => can(verb, kind, ANYWHERE)).map((part, index) => {
     if (typeof part === "string") return withLocalTimes(index === 0 ? capitalized(part) : part);
     if ("code" in part) return <code key={index}>{part.code}</code>;
+    if ("manual" in part) {
+      return (
+        <a key={index} className="remedy" href={manualUrl(part.manual)} target="_blank">
+          the manual
+        </a>
+      );
+    }
     const { action, command, label, path } = part;
     return action ? (
       <button

@@ -18,12 +18,13 @@ export interface Remedy {
   action?: { kind: SubjectKind; name: string; label: string };
 }
 
-export type Part = string | { code: string } | Remedy;
+export type Part = string | { code: string } | { manual: string } | Remedy;
 
 type IsAllowed = (verb: Verb, kind: Kind) => boolean;
 
 /** Code is between backticks, but a command that ends a sentence after a colon has none. */
 const CODE = /`([^`]+)`|(?<=: )(dunlin [a-z][^;`]*?)(?=;|\. |\.?$)/;
+const MANUAL = /^dunlin manual ([a-z-]+)$/;
 const PLACEHOLDER = /^(NAME|VM|HOST|POOL|VOLUME)$/;
 
 function lookUp(words: string[]): { equivalent: Equivalent; name?: string } | undefined {
@@ -72,7 +73,9 @@ export function partsOf(text: string, about?: Subject, isAllowed: IsAllowed = ()
   const [before, code] = [text.slice(0, match.index), match[1] ?? match[2] ?? ""];
   const remedy = remedyOf(code, about, isAllowed);
   const rest = partsOf(text.slice(match.index + match[0].length), about, isAllowed);
-  return [remedy ? leadingTo(remedy, before) : before, remedy ?? { code }, ...rest].filter(Boolean);
+  const [, manual] = MANUAL.exec(code) ?? [];
+  const part = remedy ?? (manual ? { manual } : { code });
+  return [remedy ? leadingTo(remedy, before) : before, part, ...rest].filter(Boolean);
 }
 
 /** Reads the `about` of a finding, such as `host h1`. */

@@ -1,6 +1,6 @@
 // What is around every page: the sidebar, the top bar, and the notice about a lost connection.
 
-import { ChevronRight, CloudOff, LoaderCircle, MenuIcon, Search, X } from "lucide-react";
+import { BookOpen, ChevronRight, CloudOff, LoaderCircle, MenuIcon, Search, X } from "lucide-react";
 import { useEffect, useState, type ReactNode } from "react";
 import { Link, useLocation, useSearch } from "wouter";
 import { ANYWHERE, currentProject, useCan, useProjects } from "../api/account";
@@ -11,6 +11,7 @@ import { useStore } from "../store";
 import { Button } from "../ui/Button";
 import { openDialog } from "../ui/Dialog";
 import { Picker } from "../ui/Page";
+import { manualUrl } from "../url";
 import { AccountMenu } from "./AccountMenu";
 import { ClusterPicker } from "./ClusterPicker";
 import { Logo } from "./Logo";
@@ -71,6 +72,15 @@ export function Shell({ children }: { children: ReactNode }): ReactNode {
           <span>Search</span>
           <kbd data-keys="Ctrl K" />
         </button>
+        <a
+          className="button quiet icon-only"
+          href={manualUrl(section?.manual ?? "index")}
+          target="_blank"
+          aria-label="Manual"
+          title="Manual"
+        >
+          <BookOpen />
+        </a>
         <AccountMenu />
       </header>
       <main id="content" tabIndex={-1}>

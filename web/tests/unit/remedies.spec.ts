@@ -60,6 +60,10 @@ test("what the portal or the user cannot do stays a command", () => {
   expect(partsOf("run `dunlin ha resume`", undefined, () => false)).toEqual(["run ", { code: "dunlin ha resume" }]);
 });
 
+test("a page of the manual becomes a link", () => {
+  expect(partsOf("(see `dunlin manual numa`)")).toEqual(["(see ", { manual: "numa" }, ")"]);
+});
+
 test("a finding about several objects has no subject", () => {
   expect(subjectOf("pool nas")).toEqual({ kind: "Pool", name: "nas" });
   expect(subjectOf("host h1 and 2 others")).toBeUndefined();

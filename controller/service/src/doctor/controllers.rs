@@ -33,7 +33,7 @@ pub(super) fn quorum(members: &[Member], found: &mut Vec<Finding>) {
             "{alive} of {} voters are responding, but {need} are needed: nothing can be changed",
             voters.len()
         );
-        let advice = "start the others; if they are lost for good, stop a survivor and run `dunlin restore --in-place` there (docs/controllers.md)";
+        let advice = "start the others; if they are lost for good, stop a survivor and run `dunlin restore --in-place` there (see `dunlin manual controllers`)";
         say(found, Grade::Error, "quorum", "cluster", what, advice);
     } else if alive < voters.len() {
         let what =
@@ -196,7 +196,7 @@ pub(super) fn releases(state: &State, members: &[Member], found: &mut Vec<Findin
             "version",
             "cluster",
             what,
-            "upgrade the older ones too (docs/upgrade-and-backup.md)",
+            "upgrade the older ones too (see `dunlin manual upgrade-and-backup`)",
         );
     }
     let hosts = reports.iter().flat_map(|report| &report.hosts).map(|host| host.level);

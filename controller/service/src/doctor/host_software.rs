@@ -66,11 +66,11 @@ fn describe(gap: Gap) -> (&'static str, &'static str) {
         ),
         Gap::Swtpm => (
             "its swtpm is installed but does not work, so VMs with a TPM do not start there",
-            "the agent's log says why. If AppArmor denies it, see docs/distributions.md; then restart the agent",
+            "the agent's log says why. If AppArmor denies it, see `dunlin manual distributions`; then restart the agent",
         ),
         Gap::SecureBoot2023 => (
             "its keys for secure boot lack Microsoft's authorities of 2023, so VMs that get their keys there cannot boot newer loaders",
-            "install the package python3-virt-firmware there, then restart the agent; see \"Secure boot\" in docs/vm-settings.md",
+            "install the package python3-virt-firmware there, then restart the agent; see \"Secure boot\" in `dunlin manual vm-settings`",
         ),
     }
 }

@@ -119,7 +119,7 @@ pub(super) fn memory(about: &str, status: &HostStatus, seen: &HostReport, found:
 /// Checks what a host reports about itself.
 pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Finding>) {
     if !status.capabilities.trouble.is_empty() {
-        let advice = "if a disk is full, you can still delete VMs, snapshots and disks to free up space; see docs/troubleshooting.md";
+        let advice = "if a disk is full, you can still delete VMs, snapshots and disks to free up space; see `dunlin manual troubleshooting`";
         let what = status.capabilities.trouble.clone();
         say(found, Grade::Error, "host", about, what, advice);
     }
@@ -128,9 +128,9 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
         let what = format!("its agent runs release {}", status.agent_version);
         let advice = match numbers(&status.agent_version) > numbers(RELEASE) {
             true => {
-                "that is newer than this controller: upgrade the controllers (docs/upgrade-and-backup.md)"
+                "that is newer than this controller: upgrade the controllers (see `dunlin manual upgrade-and-backup`)"
             }
-            false => "upgrade it; its VMs keep running (docs/upgrade-and-backup.md)",
+            false => "upgrade it; its VMs keep running (see `dunlin manual upgrade-and-backup`)",
         };
         warn("version", what, advice);
     }
@@ -157,13 +157,13 @@ pub(super) fn equipment(about: &str, status: &HostStatus, found: &mut Vec<Findin
                 "guests using its driver {} are not fully confined: {}",
                 driver.name, driver.unconfined
             );
-            let advice = "a guest that breaks out of its hypervisor can do more damage there: see \"Confinement\" in docs/drivers.md, then restart the agent";
+            let advice = "a guest that breaks out of its hypervisor can do more damage there: see \"Confinement\" in `dunlin manual drivers`, then restart the agent";
             warn("driver", what, advice);
         }
         // Emulation costs far more than any of these.
         if driver.can_run(Accel::Kvm) && !driver.fallbacks.is_empty() {
             let what = format!("its guests are slower than they could be: {}", driver.fallbacks.join("; "));
-            warn("driver", what, "see \"The fast path\" in docs/drivers.md, then restart the agent");
+            warn("driver", what, "see \"The fast path\" in `dunlin manual drivers`, then restart the agent");
         }
     }
 }

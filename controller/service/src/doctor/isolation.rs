@@ -38,6 +38,6 @@ fn restrictions(cluster: &Cluster, found: &mut Vec<Finding>) {
         true => format!("at feature level {}, ", Level::ISOLATION),
         false => String::new(),
     };
-    let advice = format!("{when}run `dunlin cluster set --isolation on` (docs/rights.md)");
+    let advice = format!("{when}run `dunlin cluster set --isolation on` (see `dunlin manual rights`)");
     say(found, Grade::Warning, "isolation", "cluster", missing.join("; "), &advice);
 }

@@ -15,7 +15,7 @@ pub(super) fn logins(state: &State, found: &mut Vec<Finding>) {
     let mut warn = |what: String, advice: &str| say(found, Grade::Warning, "login", "cluster", what, advice);
     if !cluster.spec.login.strict_passwords {
         let what = "trivial passwords are accepted, and users can change theirs without the old one";
-        warn(what.to_owned(), "run `dunlin cluster set --strict-passwords on` (docs/login.md)");
+        warn(what.to_owned(), "run `dunlin cluster set --strict-passwords on` (see `dunlin manual login`)");
     }
     if let Some(names) = users(state, |user| state.must_enrol(user)) {
         let advice =

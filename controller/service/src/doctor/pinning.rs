@@ -34,7 +34,7 @@ fn huge_pages(state: &State, size: PageSize, found: &mut Vec<Finding>) {
         _ => return,
     };
     let advice = format!(
-        "on a host, add {need} to /sys/devices/system/node/node0/hugepages/hugepages-{}kB/nr_hugepages; the kernel parameters `hugepagesz={size} hugepages=COUNT` reserve pages at every boot (docs/numa.md)",
+        "on a host, add {need} to /sys/devices/system/node/node0/hugepages/hugepages-{}kB/nr_hugepages; the kernel parameters `hugepagesz={size} hugepages=COUNT` reserve pages at every boot (see `dunlin manual numa`)",
         size.mib() << 10
     );
     say(found, Grade::Warning, "pinning", "cluster", what, &advice);

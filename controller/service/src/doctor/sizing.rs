@@ -18,7 +18,7 @@ pub(super) fn controller(about: &str, report: &ControllerReport, found: &mut Vec
             "has been slowing writes and starts for {} s, because most agents answer pings late",
             report.overloaded_ms / 1_000
         );
-        let advice = "if this persists after a boot storm, check its CPU load and the network to the hosts (docs/limits.md)";
+        let advice = "if this persists after a boot storm, check its CPU load and the network to the hosts (see `dunlin manual limits`)";
         say(found, Grade::Warning, "sizing", about, what, advice);
     }
     let (used_mib, total_mib) = (report.resident_bytes >> 20, report.machine_memory_bytes >> 20);
@@ -26,7 +26,7 @@ pub(super) fn controller(about: &str, report: &ControllerReport, found: &mut Vec
         let what = format!(
             "uses {used_mib} of its machine's {total_mib} MiB, and a snapshot may need as much again"
         );
-        let advice = "give the controllers more memory, or keep fewer backups (docs/limits.md)";
+        let advice = "give the controllers more memory, or keep fewer backups (see `dunlin manual limits`)";
         say(found, Grade::Warning, "sizing", about, what, advice);
     }
 }

@@ -26,7 +26,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 /// What to do about a disk that does not support snapshots.
 const DISK_ADVICE: &str = " (a snapshot includes all disks, even those that --without-disk leaves out: stop the VM, remove this disk with `dunlin vm set \
      --remove-disk`, clone the VM, and add the disk again. Or back the VM up, which copies all disks that it alone writes to, and restore \
-     the backup with `dunlin vm restore --as`; see docs/images-and-templates.md#disks-without-snapshot-support)";
+     the backup with `dunlin vm restore --as`; see `dunlin manual images-and-templates`)";
 
 /// An image to be made from a disk. The fields are those of [`ImageSpec`].
 pub(crate) struct NewImage {

@@ -46,7 +46,7 @@ pub(super) fn remedy(check: SelftestCheck, host: &str, subject: &str) -> String 
         }
         SelftestCheck::Uefi => format!("reinstall the UEFI firmware on {host}, and restart its agent"),
         SelftestCheck::Tpm => format!(
-            "check that swtpm works on {host}, and that AppArmor or SELinux lets it write to the agent's folder; see docs/distributions.md"
+            "check that swtpm works on {host}, and that AppArmor or SELinux lets it write to the agent's folder; see `dunlin manual distributions`"
         ),
         SelftestCheck::Pool | SelftestCheck::Backup => format!(
             "let {host} write to pool {subject}: check its mount, permissions or credentials, and free space; see `dunlin pool show {subject}`"
