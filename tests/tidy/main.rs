@@ -17,6 +17,7 @@ mod circles;
 mod facts;
 mod layering;
 mod limits;
+mod manual;
 mod metrics;
 mod rules;
 mod tree;

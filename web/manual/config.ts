@@ -7,6 +7,10 @@ import { groups } from "./sources.ts";
 /** Where controllers serve it. Messages of older releases name pages as `docs/NAME.md`. */
 const BASE = "/docs/";
 
+/** Commands are long, and code in the colour of links would be taken for one. */
+const STYLE = `html:root { --vp-layout-max-width: 1600px; --vp-code-color: var(--vp-c-text-1); --vp-code-font-size: 13px; }
+  #app .VPDoc .content-container { max-width: 960px; }`;
+
 /** As GitHub makes anchors, so that one link works there and here. */
 const slugify = (heading: string): string =>
   heading
@@ -30,7 +34,10 @@ export const config = (folder: string): UserConfig =>
     base: BASE,
     outDir: `${folder}/out`,
     metaChunk: true,
-    head: [["link", { rel: "icon", href: `${BASE}favicon.svg` }]],
+    head: [
+      ["link", { rel: "icon", href: `${BASE}favicon.svg` }],
+      ["style", {}, STYLE],
+    ],
     markdown: {
       html: false,
       attrs: { disable: true },

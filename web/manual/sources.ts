@@ -9,6 +9,8 @@ const OUTSIDE: Record<string, string> = {
   "SECURITY.md": "security.md",
   "web/README.md": "portal-source.md",
 };
+/** A line by which a test finds its part of a page. */
+const MARKER = /^<!--.*-->\n/gm;
 const LINK = /(!?)\[([^\]]*)\]\((?![a-z]+:|#)([^)#\s]+)(#[^)\s]*)?\)/g;
 
 export interface Group {
@@ -33,7 +35,7 @@ export function sources(): Map<string, Buffer> {
   const names = new Map([...Object.entries(OUTSIDE), ...inside.sort()]);
   const read = (path: string): Buffer => {
     const content = readFileSync(`${ROOT}/${path}`);
-    return path.endsWith(".md") ? Buffer.from(relinked(content.toString(), path, names)) : content;
+    return path.endsWith(".md") ? Buffer.from(relinked(content.toString().replace(MARKER, ""), path, names)) : content;
   };
   return new Map([...names].map(([path, name]) => [name, read(path)]));
 }
