@@ -23,7 +23,7 @@ use serde::Deserialize;
 use super::boot_file::{self, BootFile};
 use super::confinement::{Confinement, Grant};
 use super::fault::Fault;
-use super::process::Process;
+use super::process::{KillOnDrop, Process};
 use super::{command, firmware_changes, firmware_state, first_variables, program};
 use crate::files::{ThisMachine, rename_durably};
 use crate::hypervisor::{Launch, LaunchMode};
@@ -192,12 +192,23 @@ fn has_keys(vars: &Path) -> io::Result<bool> {
     Ok(fs::read(vars)?.windows(PLATFORM_KEY.len()).any(|bytes| bytes == PLATFORM_KEY))
 }
 
-/// A TPM that runs. It ends by itself when the connection is closed.
+/// A TPM that runs. It ends by itself only with a QEMU that has connected to it, so until then it is killed when this is dropped.
 #[derive(Debug)]
 pub(super) struct Tpm {
     /// QEMU's end of the connection.
     pub(super) connection: OwnedFd,
-    pub(super) pid: u32,
+    pub(super) process: KillOnDrop,
+}
+
+impl Tpm {
+    /// Leaves the process to its QEMU. Returns its pid.
+    pub(super) fn detach(self) -> u32 {
+        let process = self.process.owned();
+        let pid = process.id.pid;
+        // The process stays a zombie until it is reaped.
+        tokio::spawn(async move { process.gone().await });
+        pid
+    }
 }
 
 /// Starts the TPM of a VM.
@@ -217,10 +228,7 @@ pub(super) fn spawn_tpm(dir: &RunDir, confinement: &Confinement) -> io::Result<T
     swtpm.arg("--ctrl").arg(format!("type=unixio,clientfd={}", its.as_raw_fd()));
     let log = File::create(dir.file("swtpm.log"))?;
     let process = Process::spawn(swtpm, log, vec![its.as_raw_fd(), state.as_raw_fd()])?;
-    let pid = process.id.pid;
-    // The process stays a zombie until it is reaped.
-    tokio::spawn(async move { process.gone().await });
-    Ok(Tpm { connection: ours.into(), pid })
+    Ok(Tpm { connection: ours.into(), process: KillOnDrop::new(process) })
 }
 
 /// Opens the folder with the data of the TPM, and gives it to `uid`, or else to the agent's user.

@@ -140,7 +140,7 @@ impl NewProcess {
             ports: &self.record.pci,
         };
         let process = KillOnDrop::new(self.spawn(&host, &devices, &lock)?);
-        Ok(Forked { process, monitor, tpm_pid: tpm.map(|tpm| tpm.pid) })
+        Ok(Forked { process, monitor, tpm_pid: tpm.map(firmware::Tpm::detach) })
     }
 
     fn open_taps(&self) -> Result<Vec<Queues<OwnedFd>>, Fault> {

@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 use uuid::Uuid;
 
 use super::confinement::{Confinement, Support};
-use super::firmware;
+use super::firmware::{self, Tpm};
 use crate::run_dir::RunDir;
 
 /// `CMD_INIT` of the control channel, without flags (swtpm_ioctls(3)). It makes swtpm write its first state.
@@ -24,9 +24,9 @@ pub(super) async fn try_tpm(folder: &std::path::Path, support: &Support) -> io::
     let dir = RunDir::of_probe(folder, vm);
     let tried = async {
         fs::create_dir_all(dir.file(""))?;
-        let connection = std::os::unix::net::UnixStream::from(
-            firmware::spawn_tpm(&dir, &Confinement::new(support, vm)?)?.connection,
-        );
+        let Tpm { connection, process: _process } =
+            firmware::spawn_tpm(&dir, &Confinement::new(support, vm)?)?;
+        let connection = std::os::unix::net::UnixStream::from(connection);
         connection.set_nonblocking(true)?;
         let mut connection = UnixStream::from_std(connection)?;
         connection.write_all(&INIT).await?;

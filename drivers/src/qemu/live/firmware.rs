@@ -1,6 +1,10 @@
 //! Tests guests with UEFI and a TPM.
 
+use std::time::Duration;
+
+use dunlin_model::capabilities::DriverPower;
 use dunlin_model::vm::Uefi;
+use tokio::process::Command;
 
 use super::{Fleet, guest_files};
 use crate::hypervisor::{Hypervisor, Launch, SnapshotFirmware, SnapshotParts};
@@ -42,6 +46,20 @@ async fn a_snapshot_without_disks_has_the_variables() {
     assert_eq!(std::fs::read(&vars).expect("read"), b"variables");
     qemu.drop_snapshot(fleet.vm, parts).await.expect("drop");
     assert!(!firmware.file.exists());
+}
+
+#[tokio::test]
+async fn the_probe_of_the_tpm_leaves_no_process() {
+    let fleet = Fleet::new();
+    assert!(fleet.driver("a").probe().await.powers.contains(&DriverPower::Tpm));
+    let own = std::process::id().to_string();
+    let children = || Command::new("pgrep").args(["--exact", "swtpm", "--parent", &own]).output();
+    let ended = async {
+        while children().await.expect("pgrep").status.success() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), ended).await.expect("swtpm ends");
 }
 
 mod long {
