@@ -149,9 +149,10 @@ impl CatalogImage {
             .map_err(|_| Invalid::new("name", "is not valid", "a name and a version, as in debian:13"))?;
         let checksums = self.checksums_url.iter().map(|url| ("checksums_url", url));
         std::iter::once(("url", &self.url)).chain(checksums).try_for_each(|(field, url)| {
-            if without_login(url) != *url {
+            // A password with a slash ends the URL's host before its @.
+            if url.contains('@') {
                 let problem = "has a user or password, which every user could read in the catalog";
-                return Err(Invalid::new(field, problem, "a URL without them"));
+                return Err(Invalid::new(field, problem, "a URL without them, and with %40 for any other @"));
             }
             validate_web_url(field, url)
         })
@@ -249,9 +250,11 @@ mod tests {
     fn a_login_in_a_url_is_refused_and_not_repeated() {
         assert_eq!(without_login("https://ada:p@ss@h/a@b?c"), "https://h/a@b?c");
         let mut catalog = ImageCatalog::built_in();
-        catalog.images[0].checksums_url = Some("ftp://ada:sesame@h/sums".to_owned());
-        let refusal = catalog.validate().unwrap_err().to_string();
-        assert!(refusal.contains("password") && !refusal.contains("sesame"), "{refusal}");
+        for url in ["ftp://ada:sesame@h/sums", "http://ada:sesame/1@h/sums", "http:///ada:sesame@h/sums"] {
+            catalog.images[0].checksums_url = Some(url.to_owned());
+            let refusal = catalog.validate().unwrap_err().to_string();
+            assert!(refusal.contains("password") && !refusal.contains("sesame"), "{refusal}");
+        }
     }
 
     proptest! {
