@@ -16,7 +16,7 @@ use dunlin_model::{ControllerId, ErrorCode, HostId, Identity, Level, Role};
 use crate::command::{Ask, TrustChange};
 use crate::draft::Draft;
 use crate::trust::{Counters, FOUNDING_SERIALS, Holder, Trust};
-use crate::{Rejected, machine_admins, token};
+use crate::{Rejected, machine_admins, timed_action, token};
 
 /// Number of certificates remembered of one holder: most renew one at a time, and an admin has a few machines.
 const ISSUED_KEPT: usize = 8;
@@ -135,6 +135,7 @@ fn revoke(draft: &mut Draft, identity: &Identity) -> Result<(), Rejected> {
         return Err(Rejected::new(ErrorCode::NotFound, format!("{identity} has no certificate")));
     }
     refuse_all(draft, identity);
+    timed_action::end_authorship(draft, identity);
     tell(draft, EventLevel::Warning, "IdentityRevoked", format!("{identity} was revoked"))
 }
 

@@ -7,9 +7,12 @@ pub(crate) mod one_vm;
 use dunlin_model::event::EventLevel;
 use dunlin_model::project::{Project, default_project};
 use dunlin_model::selector::LabelSelector;
-use dunlin_model::timed_action::{TimedAction, TimedPhase, TimedResult, TimedRun, TimedStep, TimedVerb};
+use dunlin_model::timed_action::{
+    TimedAction, TimedActionSpec, TimedPhase, TimedResult, TimedRun, TimedStep, TimedVerb,
+};
 use dunlin_model::vm::{Power, Vm};
-use dunlin_model::{ErrorCode, Generation, Invalid, Kind, Name, TimedActionId, Timestamp};
+use dunlin_model::workflow::Actor;
+use dunlin_model::{ErrorCode, Generation, Identity, Invalid, Kind, Name, TimedActionId, Timestamp};
 use uuid::Uuid;
 
 use crate::command::TimedChange;
@@ -48,8 +51,7 @@ impl Plain for TimedAction {
                 format!("a project, and the cluster itself, can have at most {SCOPE_MAX} timed actions");
             return Err(Rejected::new(ErrorCode::TooMany, message));
         };
-        let is_sooner = spec.delete_after_s.is_some_and(|new| had.delete_after_s.is_none_or(|old| new < old));
-        if is_sooner && !is_new_date && stored.is_some_and(TimedAction::has_expired) {
+        if deletes_sooner(spec, had) && !is_new_date && stored.is_some_and(TimedAction::has_expired) {
             let problem = "would delete a VM that has expired sooner than its members were told";
             return Err(
                 Invalid::new("spec.delete_after_s", problem, "this time with a new spec.expires").into()
@@ -123,7 +125,7 @@ impl Plain for TimedAction {
         if (&spec.timetable, spec.paused, spec.expires) != (&had.timetable, had.paused, had.expires) {
             action.status.since = Some(draft.now());
         }
-        if spec.expires != had.expires {
+        if spec.expires != had.expires || deletes_sooner(spec, had) {
             (action.status.runs, action.status.off_as) = (Vec::new(), None);
         }
         draft.put(action);
@@ -131,7 +133,26 @@ impl Plain for TimedAction {
     }
 }
 
+fn deletes_sooner(spec: &TimedActionSpec, had: &TimedActionSpec) -> bool {
+    spec.delete_after_s.is_some_and(|new| had.delete_after_s.is_none_or(|old| new < old))
+}
+
+/// The actions of an admin stop with its certificates. They stay stopped if the name is enrolled again.
+pub(crate) fn end_authorship(draft: &mut Draft, revoked: &Identity) {
+    for mut action in Vec::from_iter(draft.state.actions_of_admin(revoked).cloned()) {
+        action.status.author = None;
+        draft.put(action);
+    }
+}
+
 impl State {
+    /// The actions that were last written with a certificate of this admin.
+    pub fn actions_of_admin(&self, admin: &Identity) -> impl Iterator<Item = &TimedAction> {
+        let name = admin.to_string();
+        let is_admin = move |author: &Actor| author.user.is_none() && author.name == name;
+        self.timed_actions().filter(move |action| action.status.author.as_ref().is_some_and(&is_admin))
+    }
+
     /// The VMs that an action is for now.
     #[must_use]
     pub fn vms_of_action(&self, action: &TimedAction) -> Vec<&Vm> {

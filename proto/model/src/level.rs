@@ -20,7 +20,8 @@
 //!   have no data yet, migration of local volumes and of VMs that are off, memory files in storage pools, Ceph, SANs, S3, encrypted
 //!   backups, and host devices.
 //! - Level 6: one admission for every spec that a VM gets, pending changes that are merged by field, addresses and boot entries in
-//!   copies, resets of firmware state, and boots from a CD for one start.
+//!   copies, resets of firmware state, boots from a CD for one start, disks that are filled while their VM runs, second sites, sources,
+//!   alarms, directories, timed actions, the catalog of images, and answer files.
 //!
 //! The constants of [`Level`] describe each feature.
 //!

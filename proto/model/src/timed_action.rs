@@ -34,7 +34,7 @@ pub type TimedAction = Resource<TimedActionId, TimedActionSpec, TimedActionStatu
 #[serde(deny_unknown_fields)]
 pub struct TimedActionSpec {
     /// The project that owns the action, which then acts only on its VMs. None: all projects. It cannot change.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub project: Option<Name>,
     /// What it does. It cannot change.
     pub action: TimedVerb,
@@ -42,7 +42,7 @@ pub struct TimedActionSpec {
     #[serde(default, deserialize_with = "not_empty", skip_serializing_if = "String::is_empty")]
     pub selector: String,
     /// Only the VM that has this name in `project`. The action follows a rename of that VM, and is deleted with it. Needed for `expire`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "not_null", skip_serializing_if = "Option::is_none")]
     pub vm: Option<Name>,
     /// When it runs. Needed for all but `expire`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -64,10 +64,16 @@ pub struct TimedActionSpec {
     pub paused: bool,
 }
 
-/// An empty selector in a file comes from a variable that was not set, and must not select every VM.
+/// A field that narrows an action is empty in a file if a variable was not set. That must not select every VM.
+const EMPTY: &str = "is empty; leave it out to select all VMs";
+
 fn not_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    let text = Some(String::deserialize(deserializer)?).filter(|text| !text.is_empty());
-    text.ok_or_else(|| serde::de::Error::custom("is empty; leave it out to select all VMs"))
+    let text = Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty());
+    text.ok_or_else(|| serde::de::Error::custom(EMPTY))
+}
+
+fn not_null<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<Name>, D::Error> {
+    Option::deserialize(deserializer)?.map(Some).ok_or_else(|| serde::de::Error::custom(EMPTY))
 }
 
 /// What a timed action does.
@@ -103,7 +109,7 @@ pub enum TimedStep {
 /// Who a timed action acts for, and what it has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TimedActionStatus {
-    /// Who has written it last. It acts with the rights that this user has at each run.
+    /// Who has written it last. It acts with the rights that this user has at each run. None: an admin whose certificate was revoked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Actor>,
     /// The API token with which it was written, in a cluster that has `isolation.token_limits`. It acts only while that is valid.

@@ -278,11 +278,13 @@ pub(super) async fn revoke(node: &Node, caller: &Caller, asked: &Revocation) -> 
             format!("{role}/{name}").parse()?
         }
     };
+    let stopped = super::removed_machine::stopped_actions(&view, &identity);
     drop(view);
     let command = Command::Trust(TrustChange::Revoke { identity: identity.clone() });
     let entry = Entry::of(caller, "revoke").about("", &identity.to_string(), None);
     commit::carried_out(node, entry, &command).await?;
     tracing::warn!(%identity, "revoked");
+    stopped.iter().for_each(|sentence| caller.warning.set(sentence));
     Ok(Revoked(identity.to_string()))
 }
 

@@ -132,8 +132,10 @@ async fn run(
     }
     let Some(id) = removes else { return };
     let trust = node.replica.read().trust().clone();
-    removed_machine::consequences(&trust, id, node.time.now()).into_iter().for_each(report);
     let identities = removed_machine::identities(&trust, id);
+    let stopped =
+        identities.iter().filter_map(|one| removed_machine::stopped_actions(&node.replica.read(), one));
+    removed_machine::consequences(&trust, id, node.time.now()).into_iter().chain(stopped).for_each(report);
     // A caller on that machine gets the end of the response before the revocation cuts its connection.
     let sender = (!removed_machine::cuts_off(&identities, &caller)).then_some(sender);
     for identity in identities {

@@ -1,7 +1,8 @@
 //! Ends the credentials on the machine of a controller that was removed, and says which ones cannot be ended that way.
 
+use dunlin_model::numbers::listed;
 use dunlin_model::{ControllerId, Identity, Role, Timestamp};
-use dunlin_state::{Command, Trust, TrustChange};
+use dunlin_state::{Command, State, Trust, TrustChange};
 
 use super::node::Node;
 use crate::caller::Caller;
@@ -44,6 +45,14 @@ pub(super) fn consequences(trust: &Trust, id: ControllerId, now: Timestamp) -> V
          old one is trusted until nobody uses it, or until `dunlin ca rotate --drop {authority}`"
     ));
     sentences
+}
+
+/// What the revocation of an identity means for the timed actions that it has written. None: it has none.
+pub(super) fn stopped_actions(state: &State, identity: &Identity) -> Option<String> {
+    let names = listed(state.actions_of_admin(identity).map(|action| &action.metadata.name))?;
+    Some(format!(
+        "these timed actions of {identity} skip their VMs until somebody takes them over with `dunlin timed-action resume NAME`: {names}"
+    ))
 }
 
 /// Whether the request of this caller came over a connection that the revocation of these identities cuts.

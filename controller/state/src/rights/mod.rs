@@ -228,12 +228,13 @@ impl State {
 
     fn grants_of_action(&self, action: TimedActionId) -> Result<Grants, Rejected> {
         let action = self.timed_action(action).filter(|action| action.running().is_some());
+        let status = &action.ok_or_else(|| unauthenticated("the run has ended"))?.status;
         let is_valid = |token| self.api_token(token).is_some_and(|token| token.spec.expires > self.time());
-        if action.and_then(|action| action.status.token).is_some_and(|token| !is_valid(token)) {
+        if status.token.is_some_and(|token| !is_valid(token)) {
             return Err(unauthenticated("the API token that wrote the action has expired or was revoked"));
         }
-        let author = action.and_then(|action| action.status.author.as_ref());
-        self.grants_of_actor(author.ok_or_else(|| unauthenticated("the run has ended"))?)
+        let revoked = || unauthenticated("the certificate of the admin who wrote the action was revoked");
+        self.grants_of_actor(status.author.as_ref().ok_or_else(revoked)?)
     }
 
     fn grants_of_actor(&self, actor: &Actor) -> Result<Grants, Rejected> {

@@ -116,6 +116,9 @@ pub(in crate::calls) fn request(
                 "it did not shut down when it expired, or has been started, restored or reverted since",
             );
         }
+        TimedStep::Delete if has_snapshot_in_use(state, action, vm) => {
+            return Request::Skip("it was being exported, or somebody has taken a snapshot since it expired");
+        }
         // The deletion would cancel a last backup or copy.
         TimedStep::Delete if is_busy(state, vm) => {
             return Request::Skip("a task or migration was at work on it");
@@ -131,6 +134,15 @@ fn is_busy(state: &State, vm: &Vm) -> bool {
     vm.status.migration.is_some()
         || vm.status.task.is_some()
         || tasks.any(|task| !task.status.phase.is_terminal())
+}
+
+/// Clients export and copy a VM from a snapshot, without a task. One by copy-before-write exists only while it is read.
+fn has_snapshot_in_use(state: &State, expiry: &TimedAction, vm: &Vm) -> bool {
+    let shutdown = expiry.status.runs.iter().find(|run| run.step == TimedStep::Shutdown);
+    state.snapshots_of(vm.metadata.uid).any(|Snapshot { metadata, spec, .. }| {
+        let is_new = shutdown.is_some_and(|run| metadata.created >= run.began);
+        spec.copy_before_write || is_new && !metadata.labels.contains_key(SNAPSHOT_LABEL)
+    })
 }
 
 fn snapshot(state: &State, (action, run): (&TimedAction, &TimedRun), vm: &Vm) -> Ask {

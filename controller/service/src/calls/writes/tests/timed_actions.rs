@@ -2,14 +2,15 @@
 
 use dunlin_model::timed_action::{SNAPSHOT_LABEL, TimedAction, TimedPhase, TimedResult, TimedRun, TimedStep};
 use dunlin_model::vm::{Power, VmPhase};
-use dunlin_model::{Kind, Level, Timestamp};
+use dunlin_model::{Identity, Kind, Level, Timestamp};
 use dunlin_state::command::TimedChange;
-use dunlin_state::{Command, State};
+use dunlin_state::{Command, State, TrustChange};
 use serde_json::json;
 
 use super::super::Ask;
 use super::site::{Site, name, object, patch};
 use super::turn::{Done, Meant, Step, Turn, nothing_to_do};
+use crate::caller::Caller;
 use crate::calls::timed_actions::steps::{self, Request};
 
 /// What they add to the kinds of write that must have been accepted.
@@ -34,7 +35,9 @@ pub(super) fn write(turn: &mut Turn<'_>) -> Done {
         action => json!({"action": action, "timetable": {}, "keep": (action == "snapshot").then_some(1)}),
     };
     spec["project"] = json!(vm.spec.project);
-    spec["vm"] = json!((spec["action"] == "expire" || turn.dice.one_in(2)).then_some(vm.short_name()));
+    if spec["action"] == "expire" || turn.dice.one_in(2) {
+        spec["vm"] = json!(vm.short_name());
+    }
     turn.request(Ask::Create(object(Kind::TimedAction, turn_name(&turn.site.state), &spec)?))?;
     turn.step.accepted.push(KINDS[0]);
     if turn.dice.one_in(4) {
@@ -172,28 +175,46 @@ fn runs_that_are_too_late_are_missed_and_the_last_is_not() {
     assert_eq!(phases, [None, running, None, missed, None, missed, running, None]);
 }
 
+/// Would the action be allowed to start the VM now?
+fn may_start(site: &Site) -> bool {
+    let ask =
+        Ask::SetPower { vm: "web".to_owned(), power: Power::Running, revision: dunlin_model::Revision(0) };
+    site.clone().request(&steps::caller(&action(site)), ask).is_ok()
+}
+
+#[test]
+fn an_action_stops_when_its_admin_is_revoked_until_it_is_taken_over() {
+    let mut site = site_with(&json!({"action": "start", "timetable": {"every_h": 1}}));
+    let identity = Identity::Admin(name("eve"));
+    let eve = Caller { name: identity.to_string(), ..super::site::admin(None) };
+    let resume = || patch(Kind::TimedAction, "web".to_owned(), json!({"spec": {"paused": false}}));
+    let (key_sha256, authority) = Default::default();
+    let ask = dunlin_state::command::Ask { key_sha256, authority, expires: Timestamp(u64::MAX) };
+    site.state.certify_restored(identity.clone(), ask, Timestamp(0));
+    site.request(&eve, resume()).unwrap();
+    site.apply(&Command::Timed(steps::due(&site.state, &action(&site), Timestamp(3_600_000)).unwrap()))
+        .unwrap();
+    assert!(may_start(&site));
+    site.apply(&Command::Trust(TrustChange::Revoke { identity })).unwrap();
+    assert!(!may_start(&site));
+    site.request(&site.member("red"), resume()).unwrap();
+    assert!(may_start(&site));
+}
+
 #[test]
 fn a_run_has_the_present_rights_of_its_author() {
     let mut site = site_with(&json!({"action": "start", "timetable": {"every_h": 1}}));
-    let start = |site: &Site| {
-        let ask = Ask::SetPower {
-            vm: "web".to_owned(),
-            power: Power::Running,
-            revision: dunlin_model::Revision(0),
-        };
-        site.clone().request(&steps::caller(&action(site)), ask).is_ok()
-    };
-    assert!(!start(&site), "it has rights between its runs");
+    assert!(!may_start(&site), "it has rights between its runs");
     site.apply(&Command::Timed(steps::due(&site.state, &action(&site), Timestamp(3_600_000)).unwrap()))
         .unwrap();
-    assert!(start(&site));
+    assert!(may_start(&site));
     let user = action(&site).status.author.unwrap().user.unwrap();
     site.request(
         &super::site::admin(None),
         patch(Kind::User, user.to_string(), json!({"spec": {"disabled": true}})),
     )
     .unwrap();
-    assert!(!start(&site));
+    assert!(!may_start(&site));
 }
 
 /// A site whose VM has expired, and will be deleted.
@@ -256,17 +277,9 @@ fn an_action_ends_with_the_limited_token_that_wrote_it() {
     .unwrap();
     site.apply(&Command::Timed(steps::due(&site.state, &action(&site), Timestamp(3_600_000)).unwrap()))
         .unwrap();
-    let start = |site: &Site| {
-        let ask = Ask::SetPower {
-            vm: "web".to_owned(),
-            power: Power::Running,
-            revision: dunlin_model::Revision(0),
-        };
-        site.clone().request(&steps::caller(&action(site)), ask).is_ok()
-    };
-    assert!(start(&site));
+    assert!(may_start(&site));
     site.request(&admin, Ask::Delete(super::super::Deletion::of(Kind::ApiToken, "red".to_owned()))).unwrap();
-    assert!(!start(&site));
+    assert!(!may_start(&site));
 }
 
 /// Gives the VM a disk, and starts it.
@@ -277,7 +290,7 @@ fn start_with_disk(site: &mut Site) {
 }
 
 #[test]
-fn an_expired_vm_is_not_deleted_under_a_task() {
+fn an_expired_vm_is_not_deleted_under_a_task_or_an_export() {
     let mut site = site_with(
         &json!({"action": "expire", "vm": "web", "expires": Timestamp(60_000), "delete_after_s": 1}),
     );
@@ -291,6 +304,25 @@ fn an_expired_vm_is_not_deleted_under_a_task() {
     let spec = json!({"vm": action(&site).status.vm, "vm_name": "web"});
     site.request(&site.member("red"), Ask::Create(object(Kind::Snapshot, "last", &spec).unwrap())).unwrap();
     assert!(!will_delete(&site));
+    site.settle();
+    assert!(!will_delete(&site), "an export reads from the snapshot after its task has ended");
+    site.request(
+        &site.member("red"),
+        Ask::Delete(super::super::Deletion::of(Kind::Snapshot, "last".to_owned())),
+    )
+    .unwrap();
+    site.settle();
+    assert!(will_delete(&site));
+}
+
+#[test]
+fn a_deletion_that_is_brought_forward_is_announced_again() {
+    let spec = json!({"action": "expire", "vm": "web", "expires": Timestamp(600_000), "delete_after_s": 999});
+    let mut site = site_with(&spec);
+    assert_eq!([1, 1].map(|now_min| step_at(&mut site, now_min).is_some()), [true, false]);
+    let sooner = patch(Kind::TimedAction, "web".to_owned(), json!({"spec": {"delete_after_s": 1}}));
+    site.request(&site.member("red"), sooner).unwrap();
+    assert_eq!(step_at(&mut site, 2).unwrap().0, TimedStep::Warn);
 }
 
 #[test]
@@ -322,12 +354,14 @@ fn two_actions_of_one_name_both_take_their_snapshot() {
 }
 
 #[test]
-fn a_blank_selector_does_not_mean_all_vms() {
+fn a_blank_field_does_not_mean_all_vms() {
     let mut site = Site::found(Level::NEWEST);
-    assert!(
-        object(Kind::TimedAction, "off", &json!({"action": "shutdown", "timetable": {}, "selector": ""}))
-            .is_err()
-    );
+    for field in ["selector", "vm", "project"] {
+        for empty in [json!(""), json!(null)] {
+            let spec = json!({"action": "shutdown", "timetable": {}, field: empty});
+            assert!(object(Kind::TimedAction, "off", &spec).is_err(), "{spec}");
+        }
+    }
     let spec = json!({"action": "shutdown", "timetable": {}, "selector": " "});
     let refusal =
         site.request(&site.member("red"), Ask::Create(object(Kind::TimedAction, "off", &spec).unwrap()));
