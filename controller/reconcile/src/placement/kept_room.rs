@@ -9,7 +9,8 @@ use dunlin_model::cluster::BalanceMode;
 use dunlin_model::migration::{Migration, MigrationCause};
 use dunlin_model::vm::Vm;
 use dunlin_scheduler::make_room::{Bounds, make_room_by_balancer};
-use dunlin_scheduler::{HostIdx, Placer, Snapshot, filter, score};
+use dunlin_scheduler::snapshot::NodeSet;
+use dunlin_scheduler::{HostIdx, Location, Placer, Snapshot, filter, score};
 use dunlin_state::State;
 
 use crate::ha::{order, restart};
@@ -77,7 +78,7 @@ impl<'a> KeptRoom<'a> {
     }
 
     fn keep_for(&mut self, state: &State, snapshot: &Snapshot, restart: &Vm) {
-        let future = self.future.get_or_insert_with(|| snapshot.after(&mirror::queued(state, snapshot)));
+        let future = self.future.get_or_insert_with(|| after_migrations(state, snapshot));
         let mut request = mirror::start_request(state, future, restart);
         mirror::close_other_cpus(state, future, restart, &mut request);
         let Some(plan) = make_room_by_balancer(future, &mut Placer::new(), &request, &Bounds::default())
@@ -89,6 +90,20 @@ impl<'a> KeptRoom<'a> {
         self.hosts.extend(plan.moves.iter().map(|step| step.to.host).chain([plan.location.host]));
         self.hosts.extend(mirror::queued(state, snapshot).iter().map(|step| step.to));
     }
+}
+
+/// The cluster after all migrations. The source of one that is handed over has still promised the room, which no row accounts for.
+fn after_migrations(state: &State, snapshot: &Snapshot) -> Snapshot {
+    let handed_over = state.active_migrations().filter_map(|m| {
+        let from = state.host(m.status.from?)?;
+        let (vm, host) = (snapshot.find_vm(m.spec.vm)?, snapshot.find_host(from.metadata.uid)?);
+        (snapshot.vm(vm).at?.host != host).then(|| (vm, Location { host, nodes: NodeSet::default() }, from))
+    });
+    let (handed_over, mut fleet) = (Vec::from_iter(handed_over), snapshot.clone());
+    handed_over.iter().for_each(|(vm, source, _)| fleet.hold(*vm, *source));
+    handed_over.iter().for_each(|(_, _, from)| fleet.set_reserved(from));
+    handed_over.iter().for_each(|(vm, ..)| fleet.release(*vm));
+    fleet.after(&mirror::queued(state, snapshot))
 }
 
 fn is_placed(snapshot: &Snapshot, vm: &Vm) -> bool {
