@@ -136,6 +136,8 @@ fn real_qemu_a_site_that_returns_obeys_the_claims_in_a_pool_that_was_adopted() -
     spare.line("site delete all")?;
     prints(&spare, "pool forget offsite", "VM web has changed sites")?;
     spare.line("pool adopt offsite --wait")?;
+    // The schedule that came with the VM could make a newer backup.
+    spare.line("pool set offsite --backup-every 0")?;
     let newest = crate::backup::back_up_to(&spare, "offsite")?;
     let cluster = spare.json(&["cluster", "show"])?["metadata"]["uid"].take();
     let record = folder.path().join("sites").join(cluster.as_str().unwrap_or_default());
