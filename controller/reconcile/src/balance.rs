@@ -146,6 +146,8 @@ fn recommend(state: &State, snapshot: &mut Snapshot, now: Timestamp, commands: &
         let same = wanted.get(&spec.vm).is_some_and(|found| found.planned.to == spec.to);
         if !here {
             commands.push(expire(found, "the VM is being migrated, or is on another host now"));
+        } else if state.vm(spec.vm).is_some_and(|vm| vm.spec.placement.no_balancing) {
+            commands.push(expire(found, "the VM is exempt from balancing now"));
         } else if same || stands {
             open.insert(spec.vm);
         } else if moves.is_empty() {

@@ -2,7 +2,7 @@
 
 use dunlin_model::cluster::BalanceMode;
 use dunlin_model::migration::MigrationSpec;
-use dunlin_model::vm::{Power, VmSpec};
+use dunlin_model::vm::{Power, Vm, VmSpec};
 use dunlin_model::{Labels, Level, MigrationId, Timestamp};
 use dunlin_state::vm::START_ORDER;
 use dunlin_state::{Command, Write};
@@ -78,6 +78,19 @@ fn room_is_recommended_once_and_by_another_vm_after_a_dismissal() {
     };
     assert_ne!(decide(false), decide(true));
     assert_eq!(fleet.settle(), 0, "the approved move is enough");
+}
+
+#[test]
+fn a_recommendation_expires_when_its_vm_opts_out() {
+    let mut fleet = crowded(BalanceMode::Recommend, Level::NEWEST);
+    fleet.settle();
+    let uid = fleet.state.open_recommendations().next().unwrap().spec.vm;
+    let Vm { metadata, spec, .. } = fleet.state.vm(uid).unwrap().clone();
+    let mut spec = spec.into_inner();
+    spec.placement.no_balancing = true;
+    fleet.write(Write::UpdateVm { uid, revision: metadata.revision, labels: metadata.labels, spec });
+    fleet.settle();
+    assert!(fleet.state.open_recommendations().all(|open| open.spec.vm != uid));
 }
 
 #[test]
