@@ -164,6 +164,8 @@ pub(crate) fn misplaced(state: &State, vm: &Vm) -> Option<String> {
         status.task.and_then(|task| state.task(task)).is_some_and(|task| task.spec.act == Act::Save);
     let has_files = stays(&vm.spec)
         || next_stays
+        // An adopted VM stays tied to its host when its disks are taken out.
+        || status.adoption.is_some() && status.volumes_on.is_some()
         || status.host.is_some_and(|host| status.kept_disks.values().any(|kept| kept.host == host))
         || is_saving && state.memory_disk(&vm.spec).is_none()
         || disks::has_snapshot_on_host(state, vm);

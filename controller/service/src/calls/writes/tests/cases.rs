@@ -420,6 +420,20 @@ fn pinning_a_vm_away_from_its_kept_disk_warns() {
 }
 
 #[test]
+fn pinning_an_adopted_vm_away_from_its_host_warns_even_without_disks() {
+    let mut red = Red(Site::found(Level::NEWEST));
+    let host = red.0.state.hosts().next().unwrap().metadata.uid;
+    let disks = [json!({"name": "vda", "source": {"path": "/srv/web.qcow2"}})];
+    let spec = json!({"project": "red", "mem_mib": 64, "power": "running", "disks": disks});
+    let adoption = json!({"uid": crate::mint::uuid(), "name": "web", "spec": spec, "host": host});
+    red.0.commit(&admin(None), parse(json!({"adopt_vm": adoption}))).unwrap();
+    red.0.settle();
+    red.change(|spec| spec.disks.clear()).unwrap();
+    let other = red.other_host();
+    assert_eq!(red.change(|spec| spec.placement.host = other).unwrap().warnings.len(), 1);
+}
+
+#[test]
 fn a_revert_warns_if_it_brings_back_another_disk_of_a_name_that_was_to_go() {
     let mut red = Red::with_vm(&json!({}));
     red.snapshot();
