@@ -273,7 +273,7 @@ pub(super) fn violation(before: &State, site: &Site, step: &Step) -> Option<Stri
         let is_let_go = step.let_go == Some(old.metadata.uid);
         let what = match after.vm(old.metadata.uid).filter(|new| original(new).is_some()) {
             None => (is_held && !is_let_go).then(|| "has lost the record of its original".to_owned()),
-            Some(new) => started(before, old, new)
+            Some(new) => started([before, after], old, new)
                 .filter(|_| !is_let_go)
                 .or_else(|| changed(old, new))
                 .or_else(|| lost_source(before, after, old))
@@ -285,9 +285,10 @@ pub(super) fn violation(before: &State, site: &Site, step: &Step) -> Option<Stri
     })
 }
 
-fn started(before: &State, old: &Vm, new: &Vm) -> Option<&'static str> {
-    let is_barred =
-        original(old)?.stage != ImportStage::Done || original(old)?.may_run || goes_back(before, old);
+fn started([before, after]: [&State; 2], old: &Vm, new: &Vm) -> Option<&'static str> {
+    // A way back that ends before it has let the original run leaves the VM free to start.
+    let is_leaving = goes_back(before, old) && (goes_back(after, new) || original(new)?.may_run);
+    let is_barred = original(old)?.stage != ImportStage::Done || original(old)?.may_run || is_leaving;
     let is_on = |vm: &Vm| vm.spec.power != Power::Stopped;
     let is_bound = old.status.host.is_none() && new.status.host.is_some();
     (is_barred && (is_bound || !is_on(old) && is_on(new))).then_some("was started beside its original")
