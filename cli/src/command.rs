@@ -257,6 +257,13 @@ pub(crate) enum Noun {
     /// Manage contexts, which determine which cluster `dunlin` connects to by default
     #[command(subcommand)]
     Context(ContextVerb),
+    #[command(flatten)]
+    Text(Text),
+}
+
+/// The commands that print a text which the program carries.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Text {
     /// Print shell completions
     Completions {
         /// Shell to generate completions for
@@ -340,10 +347,8 @@ impl Noun {
             | Self::Restore(_)
             | Self::Context(_)
             | Self::Admin(_)
-            | Self::Completions { .. }
             | Self::Terraform(_)
-            | Self::Manual { .. }
-            | Self::Errors => Box::pin(async { Ok(()) }),
+            | Self::Text(_) => Box::pin(async { Ok(()) }),
         }
     }
 }

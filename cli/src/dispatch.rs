@@ -1,6 +1,6 @@
 //! Runs the command, and opens a session if it needs one.
 
-use crate::command::{Cli, Noun};
+use crate::command::{Cli, Noun, Text};
 use crate::{manual, offline, setup};
 use dunlin_client::ContextError;
 use dunlin_commands::failure::Failure;
@@ -19,9 +19,9 @@ pub(crate) async fn run(mut cli: Cli, around: &Surroundings) -> Result<(), Failu
             return boxed::login_at(args, &around.contexts).await;
         }
         Noun::Ca(CaVerb::Init { dir, members }) => return offline::init(&dir, &members),
-        Noun::Completions { shell } => return completions(shell),
-        Noun::Errors => return output::line(&dunlin_commands::errors::table()),
-        Noun::Manual { page } => return manual::print(page.as_deref()).await,
+        Noun::Text(Text::Completions { shell }) => return completions(shell),
+        Noun::Text(Text::Errors) => return output::line(&dunlin_commands::errors::table()),
+        Noun::Text(Text::Manual { page }) => return manual::print(page.as_deref()).await,
         Noun::Simulate(args) if args.from_history.is_none() => return simulate::run(&args, format),
         // Without a desktop, `xdg-open` would spend the link on a browser for terminals.
         Noun::Portal(ref mut args) => args.no_browser |= !around.has_desktop,
