@@ -130,16 +130,16 @@ fn simulate(from: u64, count: u64) {
     }
 }
 
+/// The same seed gives the same log and the same processes. One call in an agent that uses another thread breaks that.
+#[test]
+fn the_same_seed_goes_the_same_way() {
+    for seed in 1..=3 {
+        assert!(run(seed, None).print() == run(seed, None).print(), "seed {seed}");
+    }
+}
+
 mod long {
     use super::*;
-
-    /// The same seed gives the same log and the same processes.
-    #[test]
-    fn the_same_seed_goes_the_same_way() {
-        for seed in 1..=3 {
-            assert_eq!(run(seed, None).print(), run(seed, None).print(), "seed {seed}");
-        }
-    }
 
     #[test]
     fn every_outcome_occurs() {

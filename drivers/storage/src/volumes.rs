@@ -256,7 +256,8 @@ impl Volumes {
         }
         if need.spec.unattend.is_none() {
             // An answer file that the VM had before may hold passwords. Most VMs never had one.
-            drop(tokio::fs::remove_file(self.folder_of(need.vm).join(UNATTEND_FILE)).await);
+            let file = self.folder_of(need.vm).join(UNATTEND_FILE);
+            drop(durable::off_thread(move || std::fs::remove_file(file)).await);
         }
         if let Some(disk) = &need.spec.floppy {
             ready.floppy = Some(inserted(need, "the floppy disk", disk, images, tell).await?);
