@@ -132,6 +132,8 @@ for (const [from, fields] of Object.entries({
     await visit(page, `/create?from=${from}`);
     await page.getByText("More options").click();
     await fill(page, { Name: `from-${from}`, Labels: "made=here", "Start it now": false, ...fields });
+    // The command follows the form by one rendering.
+    await settled(page);
     const command = await page.locator(".snippet code").innerText();
     const byCommand = JSON.parse(
       execFileSync("bash", ["-c", `dunlin() { "$0" "$@" --dry-run -o json; }; ${command}`, DUNLIN], {
@@ -201,10 +203,10 @@ test("self-test", async ({ page }) => {
   await button(page, "Run a self-test").click();
   await fill(page, { "Host for a drill of high availability": "host-9" });
   await page.getByRole("dialog").getByRole("button", { name: "Start" }).click();
-  await expect(page.getByRole("dialog")).toContainText("there is no host host-9");
+  await expect(page.getByRole("dialog")).toContainText("There is no host host-9");
   await fill(page, { "Host for a drill of high availability": "" });
   await submit(page);
-  await expect(page.getByRole("group", { name: "Steps" })).toContainText("its guests are simulated");
+  await expect(page.getByRole("group", { name: "Steps" })).toContainText("Its guests are simulated");
   await expectAccessible(page);
 });
 
