@@ -19,12 +19,12 @@ fn released() -> PathBuf {
 }
 
 /// The lines of this version. With `rest_then`, the schemas of the REST API have only the names that are in those lines.
-fn today(rest_then: Option<&Lines>) -> anyhow::Result<[(&'static str, Lines); 3]> {
+fn today(commands: &Lines, rest_then: Option<&Lines>) -> anyhow::Result<[(&'static str, Lines); 3]> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let api = serde_json::from_str(&std::fs::read_to_string(root.join("docs/openapi.json"))?)?;
     let api = rest_then.map(|then| surface::with_names_of(then, &api)).unwrap_or(api);
     Ok([
-        ("commands.txt", surface::commands(&fleet::binary()?)?),
+        ("commands.txt", commands.clone()),
         ("rest.txt", surface::rest(&api)),
         ("protobuf.txt", surface::protobuf(&root.join("proto/dunlin/v1"))?),
     ])
@@ -34,10 +34,12 @@ fn today(rest_then: Option<&Lines>) -> anyhow::Result<[(&'static str, Lines); 3]
 /// more fields than before. With `DUNLIN_RELEASE=0.5` the current lines are written for that release.
 #[test]
 fn nothing_released_is_gone() -> anyhow::Result<()> {
+    // Read once for all releases: it runs the program for every command.
+    let commands = surface::commands(&fleet::binary()?)?;
     if let Some(name) = std::env::var_os("DUNLIN_RELEASE") {
         let folder = released().join(name);
         std::fs::create_dir_all(&folder)?;
-        for (file, lines) in &today(None)? {
+        for (file, lines) in &today(&commands, None)? {
             std::fs::write(
                 folder.join(file),
                 lines.iter().fold(String::new(), |all, line| all + line + "\n"),
@@ -53,7 +55,7 @@ fn nothing_released_is_gone() -> anyhow::Result<()> {
                 std::fs::read_to_string(folder.join(file)).with_context(|| format!("{release}/{file}"))?;
             Ok(text.lines().map(str::to_owned).collect())
         };
-        for (file, lines) in &today(Some(&then("rest.txt")?))? {
+        for (file, lines) in &today(&commands, Some(&then("rest.txt")?))? {
             for line in broken_promises(&then(file)?, lines) {
                 writeln!(broken, "{release}/{file}: {line}")?;
             }
