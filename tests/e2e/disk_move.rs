@@ -43,33 +43,6 @@ fn goes_on(fleet: &Fleet, disk: &Path, after: u64) -> anyhow::Result<u64> {
     Ok(ring.last_seq)
 }
 
-/// No disk moves if another one cannot, a task outlasts the restart of its agent, and a disk without its file does not count as moved.
-#[test]
-fn real_qemu_a_move_checks_its_disks_and_waits_for_its_pools() -> anyhow::Result<()> {
-    let fleet = fleet()?;
-    for pool in ["old", "new"] {
-        fleet.line(&format!("volume create data --pool {pool} --size 2"))?;
-    }
-    fleet.line("vm create web --mem-mib 32 --disk empty=2,pool=old --disk volume=old/data --start --wait")?;
-    fleet.line("vm destroy web --wait")?;
-    assert_ne!(fleet.run(&["vm", "migrate", "web", "--pool", "new", "--wait"])?.status, 0);
-    settled(&fleet)?;
-    assert_eq!(place(&fleet.vm("web")?), Some("old"));
-
-    across_a_restart(&fleet, "vm migrate web --pool new --disk vda")?;
-    let vm = fleet.vm("web")?;
-    assert_eq!(place(&vm), Some("new"));
-
-    std::fs::remove_file(in_pool(&fleet, "new", &vm.metadata.uid.to_string(), "vda.qcow2"))?;
-    assert_ne!(fleet.run(&["vm", "migrate", "web", "--pool", "old", "--disk", "vda", "--wait"])?.status, 0);
-    assert_eq!(place(&fleet.vm("web")?), Some("new"));
-
-    fleet.line("vm create db --mem-mib 32 --disk empty=2,pool=old --start --wait")?;
-    across_a_restart(&fleet, "vm save db")?;
-    assert_eq!(fleet.vm("db")?.status.phase, dunlin_model::vm::VmPhase::Saved);
-    Ok(())
-}
-
 /// Starts a task that the agent first hears of right after its own start, before it has checked its pools.
 fn across_a_restart(fleet: &Fleet, line: &str) -> anyhow::Result<()> {
     let agent = fleet.agent("host-1")?;
@@ -238,6 +211,38 @@ mod long {
         let again = fleet.ticks_beyond(&disk, Some(stopped.last_seq), BOOT_LIMIT)?;
         assert_eq!((again.first_seq, again.boots), (0, 2), "it lost its past");
         assert!(Ring::read(&disk)?.last_seq >= again.last_seq);
+        Ok(())
+    }
+
+    /// No disk moves if another one cannot, a task outlasts the restart of its agent, and a disk without its file does not count as moved.
+    #[test]
+    fn real_qemu_a_move_checks_its_disks_and_waits_for_its_pools() -> anyhow::Result<()> {
+        let fleet = fleet()?;
+        for pool in ["old", "new"] {
+            fleet.line(&format!("volume create data --pool {pool} --size 2"))?;
+        }
+        fleet.line(
+            "vm create web --mem-mib 32 --disk empty=2,pool=old --disk volume=old/data --start --wait",
+        )?;
+        fleet.line("vm destroy web --wait")?;
+        assert_ne!(fleet.run(&["vm", "migrate", "web", "--pool", "new", "--wait"])?.status, 0);
+        settled(&fleet)?;
+        assert_eq!(place(&fleet.vm("web")?), Some("old"));
+
+        across_a_restart(&fleet, "vm migrate web --pool new --disk vda")?;
+        let vm = fleet.vm("web")?;
+        assert_eq!(place(&vm), Some("new"));
+
+        std::fs::remove_file(in_pool(&fleet, "new", &vm.metadata.uid.to_string(), "vda.qcow2"))?;
+        assert_ne!(
+            fleet.run(&["vm", "migrate", "web", "--pool", "old", "--disk", "vda", "--wait"])?.status,
+            0
+        );
+        assert_eq!(place(&fleet.vm("web")?), Some("new"));
+
+        fleet.line("vm create db --mem-mib 32 --disk empty=2,pool=old --start --wait")?;
+        across_a_restart(&fleet, "vm save db")?;
+        assert_eq!(fleet.vm("db")?.status.phase, dunlin_model::vm::VmPhase::Saved);
         Ok(())
     }
 }

@@ -135,49 +135,6 @@ fn save_and_restore_keep_the_guest(fleet: &Fleet, disk: &std::path::Path) -> any
     Ok(())
 }
 
-/// While its host is down, the VM reports that and is not started elsewhere. When the host returns, it is managed again.
-#[test]
-fn a_vm_on_a_host_that_is_down_says_so() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
-    fleet.ok(&["vm", "create", "web", "--driver", "test", "--mem-mib", "64", "--start"])?;
-    let before = fleet.wait_phase("web", VmPhase::Running, VERB_LIMIT)?;
-    let host = before.status.host_name.clone().map(|name| name.to_string()).unwrap_or_default();
-    fleet.agent(&host)?.kill()?;
-    let told = eventually("the VM says that its host is down", VERB_LIMIT, || {
-        let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
-        if status.reason == "HostDown" { Ok(status) } else { Err(format!("{status:?}")) }
-    })?;
-    assert!(told.message.contains(&format!("host {host} is down since")), "{}", told.message);
-    assert_eq!((told.host, told.incarnation), (before.status.host, before.status.incarnation));
-    assert!(fleet.ok(&["vm", "list"])?.contains("HostDown"));
-    let log = fleet.run(&["vm", "logs", "web"])?;
-    assert!(log.status != 0 && log.stderr.contains(&host), "{}", log.stderr);
-    let start = fleet.run(&["vm", "start", "web", "--wait", "--wait-s", "1"])?;
-    assert_eq!(start.status, 12, "what was last seen counts as running: {}{}", start.stdout, start.stderr);
-    // Simulates that everything was off for weeks: the certificates have expired, here and on the controllers.
-    fleet.ok(&["host", "revoke", &host])?;
-    let ended = [fleet.dir().join(&host).join("data/identity.pem"), fleet.scratch().join("local.pem")];
-    for file in &ended {
-        let pem = std::fs::read_to_string(file)?;
-        let (_, rest) = pem.split_once('\n').unwrap_or_default();
-        std::fs::write(file, format!("# issued 1 expires 2\n{rest}"))?;
-    }
-    fleet.up()?;
-    for file in &ended {
-        assert!(!std::fs::read_to_string(file)?.contains("expires 2\n"), "{} is as it was", file.display());
-    }
-    eventually("the VM is as it was", VERB_LIMIT, || {
-        let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
-        let same = status.phase == VmPhase::Running && status.incarnation == before.status.incarnation;
-        if same && status.reason.is_empty() { Ok(()) } else { Err(format!("{status:?}")) }
-    })?;
-    // After stopping and starting without a pause, the command waits for the new process.
-    fleet.ok(&["vm", "destroy", "web"])?;
-    fleet.ok(&["vm", "start", "web", "--wait"])?;
-    assert!(fleet.vm("web")?.status.incarnation > before.status.incarnation);
-    Ok(())
-}
-
 fn boots(fleet: &Fleet, disk: &std::path::Path, wanted: u64) -> anyhow::Result<Ring> {
     eventually("the guest boots again", BOOT_LIMIT, || {
         let ring = Ring::read(disk).map_err(|e| e.to_string())?;
@@ -197,4 +154,59 @@ fn ready(fleet: &Fleet, boot: u64) -> anyhow::Result<()> {
         let since = log.split_once(&begins).map_or("", |(_, since)| since);
         if since.contains("ready button=") { Ok(()) } else { Err(format!("not ready in boot {boot} yet")) }
     })
+}
+
+mod long {
+    use super::*;
+
+    /// While its host is down, the VM reports that and is not started elsewhere. When the host returns, it is managed again.
+    #[test]
+    fn a_vm_on_a_host_that_is_down_says_so() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 2, drivers: "test" })?;
+        fleet.ok(&["vm", "create", "web", "--driver", "test", "--mem-mib", "64", "--start"])?;
+        let before = fleet.wait_phase("web", VmPhase::Running, VERB_LIMIT)?;
+        let host = before.status.host_name.clone().map(|name| name.to_string()).unwrap_or_default();
+        fleet.agent(&host)?.kill()?;
+        let told = eventually("the VM says that its host is down", VERB_LIMIT, || {
+            let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
+            if status.reason == "HostDown" { Ok(status) } else { Err(format!("{status:?}")) }
+        })?;
+        assert!(told.message.contains(&format!("host {host} is down since")), "{}", told.message);
+        assert_eq!((told.host, told.incarnation), (before.status.host, before.status.incarnation));
+        assert!(fleet.ok(&["vm", "list"])?.contains("HostDown"));
+        let log = fleet.run(&["vm", "logs", "web"])?;
+        assert!(log.status != 0 && log.stderr.contains(&host), "{}", log.stderr);
+        let start = fleet.run(&["vm", "start", "web", "--wait", "--wait-s", "1"])?;
+        assert_eq!(
+            start.status, 12,
+            "what was last seen counts as running: {}{}",
+            start.stdout, start.stderr
+        );
+        // Simulates that everything was off for weeks: the certificates have expired, here and on the controllers.
+        fleet.ok(&["host", "revoke", &host])?;
+        let ended = [fleet.dir().join(&host).join("data/identity.pem"), fleet.scratch().join("local.pem")];
+        for file in &ended {
+            let pem = std::fs::read_to_string(file)?;
+            let (_, rest) = pem.split_once('\n').unwrap_or_default();
+            std::fs::write(file, format!("# issued 1 expires 2\n{rest}"))?;
+        }
+        fleet.up()?;
+        for file in &ended {
+            assert!(
+                !std::fs::read_to_string(file)?.contains("expires 2\n"),
+                "{} is as it was",
+                file.display()
+            );
+        }
+        eventually("the VM is as it was", VERB_LIMIT, || {
+            let status = fleet.vm("web").map_err(|e| e.to_string())?.status;
+            let same = status.phase == VmPhase::Running && status.incarnation == before.status.incarnation;
+            if same && status.reason.is_empty() { Ok(()) } else { Err(format!("{status:?}")) }
+        })?;
+        // After stopping and starting without a pause, the command waits for the new process.
+        fleet.ok(&["vm", "destroy", "web"])?;
+        fleet.ok(&["vm", "start", "web", "--wait"])?;
+        assert!(fleet.vm("web")?.status.incarnation > before.status.incarnation);
+        Ok(())
+    }
 }

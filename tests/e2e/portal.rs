@@ -43,24 +43,8 @@ fn unit_tests_pass() -> anyhow::Result<()> {
 }
 
 #[test]
-fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
-    // Chromium aborts its requests when the machine gets an interface, as it does with the cluster of each other test.
-    sealed::run(|_| run("edits.spec.ts", 1, "test"))
-}
-
-#[test]
 fn the_manual_is_read_and_searched() -> anyhow::Result<()> {
     sealed::run(|_| run("manual.spec.ts", 1, "test"))
-}
-
-#[test]
-fn users_switch_clusters_and_keep_recovery_plans() -> anyhow::Result<()> {
-    sealed::run(|_| {
-        let [first, second] = crate::contexts::two_clusters(1)?;
-        pool::share(&first, "nas", 1)?;
-        let controller = second.controller(1)?.pid.to_string();
-        run_against(playwright("sites.spec.ts").env("SECOND_CONTROLLER", controller), &first)
-    })
 }
 
 #[test]
@@ -143,5 +127,21 @@ mod long {
     #[test]
     fn pages_survive_faults_and_bad_input() -> anyhow::Result<()> {
         run("faults.spec.ts", 3, "qemu,test")
+    }
+
+    #[test]
+    fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
+        // Chromium aborts its requests when the machine gets an interface, as it does with the cluster of each other test.
+        sealed::run(|_| run("edits.spec.ts", 1, "test"))
+    }
+
+    #[test]
+    fn users_switch_clusters_and_keep_recovery_plans() -> anyhow::Result<()> {
+        sealed::run(|_| {
+            let [first, second] = crate::contexts::two_clusters(1)?;
+            pool::share(&first, "nas", 1)?;
+            let controller = second.controller(1)?.pid.to_string();
+            run_against(playwright("sites.spec.ts").env("SECOND_CONTROLLER", controller), &first)
+        })
     }
 }

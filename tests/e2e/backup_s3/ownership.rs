@@ -138,23 +138,6 @@ fn real_qemu_a_forgotten_pool_keeps_its_disks() -> anyhow::Result<()> {
     fleet.line("vm start web --wait").map(drop)
 }
 
-#[test]
-fn real_qemu_a_linked_disk_comes_back_with_its_pool() -> anyhow::Result<()> {
-    let (fleet, other) = (cluster()?, cluster()?);
-    let folder = pool::share(&fleet, "nas", 1)?;
-    let run =
-        |fleet: &Fleet| fleet.line("vm start web --wait").and_then(|_| fleet.line("vm destroy web --wait"));
-    fleet.import_guest()?;
-    fleet.line("vm create web --mem-mib 64 --disk image=disk,pool=nas,linked")?;
-    run(&fleet)?;
-    other.line(&format!("pool create nas --path {} --adopt --wait", folder.display()))?;
-    other.line("pool recover nas --wait")?;
-    run(&other)?;
-    doctor_says(&fleet, "dunlin pool adopt")?;
-    fleet.line("pool adopt nas --wait")?;
-    run(&fleet).map(drop)
-}
-
 /// Each host has its own mounts, and so its own links.
 #[test]
 fn real_qemu_a_link_on_any_host_protects_a_leftover() -> anyhow::Result<()> {
@@ -381,5 +364,23 @@ mod long {
             "{listed}"
         );
         Ok(())
+    }
+
+    #[test]
+    fn real_qemu_a_linked_disk_comes_back_with_its_pool() -> anyhow::Result<()> {
+        let (fleet, other) = (cluster()?, cluster()?);
+        let folder = pool::share(&fleet, "nas", 1)?;
+        let run = |fleet: &Fleet| {
+            fleet.line("vm start web --wait").and_then(|_| fleet.line("vm destroy web --wait"))
+        };
+        fleet.import_guest()?;
+        fleet.line("vm create web --mem-mib 64 --disk image=disk,pool=nas,linked")?;
+        run(&fleet)?;
+        other.line(&format!("pool create nas --path {} --adopt --wait", folder.display()))?;
+        other.line("pool recover nas --wait")?;
+        run(&other)?;
+        doctor_says(&fleet, "dunlin pool adopt")?;
+        fleet.line("pool adopt nas --wait")?;
+        run(&fleet).map(drop)
     }
 }

@@ -70,22 +70,6 @@ fn real_qemu_a_vm_boots_from_its_cd_once() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A drive is locked while it is open.
-#[test]
-fn real_qemu_what_a_guest_has_refused_can_be_requested_again() -> anyhow::Result<()> {
-    let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
-    fleet.import_guest()?;
-    import(&fleet, "disc", &boot_cd(""))?;
-    fleet.create_ticking("web", "image=disk", &["--machine", "pc", "--cd", "image:disc"])?;
-    fleet.wait_output("web", "ready button=")?;
-    fleet.in_guest("web", "insmod /modules.d/cdrom.ko; insmod /modules.d/sr_mod.ko")?;
-    fleet.until_in_guest("web", "[ -e /dev/sr0 ]")?;
-    fleet.in_guest("web", "exec 3</dev/sr0; sleep 999 >/dev/null 2>&1 & echo $! >/holder")?;
-    ensure!(fleet.run(&["vm", "eject", "web", "--wait"])?.status != 0, "a locked drive has opened");
-    fleet.in_guest("web", "kill $(cat /holder)")?;
-    fleet.line("vm eject web --wait").map(drop)
-}
-
 #[test]
 fn real_qemu_a_guest_keeps_its_data_and_address_on_other_devices() -> anyhow::Result<()> {
     let fleet = cluster(1)?;
@@ -144,5 +128,21 @@ mod long {
         restart("vm reset-firmware web --uefi --tpm", "starting Boot0001")?;
         ensure!(set_aside()?.trim().parse::<usize>()? > before, "nothing was set aside");
         Ok(())
+    }
+
+    /// A drive is locked while it is open.
+    #[test]
+    fn real_qemu_what_a_guest_has_refused_can_be_requested_again() -> anyhow::Result<()> {
+        let fleet = Fleet::start(FleetOptions { controllers: 1, hosts: 1, drivers: "qemu" })?;
+        fleet.import_guest()?;
+        import(&fleet, "disc", &boot_cd(""))?;
+        fleet.create_ticking("web", "image=disk", &["--machine", "pc", "--cd", "image:disc"])?;
+        fleet.wait_output("web", "ready button=")?;
+        fleet.in_guest("web", "insmod /modules.d/cdrom.ko; insmod /modules.d/sr_mod.ko")?;
+        fleet.until_in_guest("web", "[ -e /dev/sr0 ]")?;
+        fleet.in_guest("web", "exec 3</dev/sr0; sleep 999 >/dev/null 2>&1 & echo $! >/holder")?;
+        ensure!(fleet.run(&["vm", "eject", "web", "--wait"])?.status != 0, "a locked drive has opened");
+        fleet.in_guest("web", "kill $(cat /holder)")?;
+        fleet.line("vm eject web --wait").map(drop)
     }
 }

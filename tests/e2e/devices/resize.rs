@@ -45,46 +45,6 @@ fn real_qemu_a_guest_grows_migrates_and_shrinks() -> anyhow::Result<()> {
     has_after(&fleet, "vm set web --cpus 2 --memory 128", 2, 1)
 }
 
-#[test]
-fn real_qemu_a_guest_keeps_its_queues_and_its_cpu() -> anyhow::Result<()> {
-    let fleet = boot("--cpus 2 --nic network=lan,in-mib-s=50 --cpu-shares 50")?;
-    fleet.wait_address("web")?;
-    fleet.line("vm set web --add-nic network=lan --cpu-limit 1.5 --wait")?;
-    let features = || anyhow::Ok(fleet.vm("web")?.status.built.context("no record")?.cpu_features.clone());
-    let before = features()?;
-    fleet.line("vm migrate web --wait")?;
-    fleet.until_in_guest(
-        "web",
-        "[ $(ls -d /sys/class/net/eth*/queues/rx-1 | wc -l) = 2 ] && ping -c 1 -W 1 10.90.0.1",
-    )?;
-    ensure!(features()? == before && before.contains(" sse4.2 ") && !before.contains("avx"), "{before}");
-
-    let driver = fleet.json(&["host", "show", "host-1"])?["status"]["capabilities"]["drivers"][0].take();
-    let (qemu, fallbacks) = (fleet.guests(&fleet.vm("web")?).remove(0), driver["fallbacks"].to_string());
-    assert_eq!(
-        qemu.mentions(r#""aio":"#),
-        !fallbacks.contains("native AIO") && !fallbacks.contains("direct I/O")
-    );
-    assert_eq!(
-        fleet.run(&["doctor"])?.stdout.contains("without its CPU shares"),
-        driver["cpu_tune_problem"].is_string()
-    );
-    // A fast machine gets here before the first samples.
-    let hosts = eventually("a host is sampled", BOOT_LIMIT, || {
-        let hosts = fleet.json(&["top", "hosts"]).map_err(|e| e.to_string())?;
-        if hosts["items"][0].is_null() { Err(hosts.to_string()) } else { Ok(hosts) }
-    })?;
-    let vms = fleet.json(&["top"])?;
-    for item in vms["items"].as_array().into_iter().flatten().chain([&hosts["items"][0]]) {
-        assert_eq!(
-            item["counters"]["stalls"]["cpu_ms"].as_u64() > Some(0),
-            std::fs::read("/proc/pressure/cpu").is_ok(),
-            "{item}"
-        );
-    }
-    Ok(())
-}
-
 /// A paused guest releases nothing, and a new serial number waits for a restart.
 #[test]
 fn pending_changes_free_no_quota_and_hold_up_no_others() -> anyhow::Result<()> {
@@ -133,5 +93,46 @@ mod long {
         ensure!(output.status == 0 || output.stderr.contains("start it again first"), "{}", output.stderr);
         ensure!(fleet.vm("web")?.status.restarts == 0 && !fleet.line("vm logs web")?.contains("boot 2 "));
         has_after(&fleet, "vm shutdown web; vm start web; vm migrate web", 1, 3)
+    }
+
+    #[test]
+    fn real_qemu_a_guest_keeps_its_queues_and_its_cpu() -> anyhow::Result<()> {
+        let fleet = boot("--cpus 2 --nic network=lan,in-mib-s=50 --cpu-shares 50")?;
+        fleet.wait_address("web")?;
+        fleet.line("vm set web --add-nic network=lan --cpu-limit 1.5 --wait")?;
+        let features =
+            || anyhow::Ok(fleet.vm("web")?.status.built.context("no record")?.cpu_features.clone());
+        let before = features()?;
+        fleet.line("vm migrate web --wait")?;
+        fleet.until_in_guest(
+            "web",
+            "[ $(ls -d /sys/class/net/eth*/queues/rx-1 | wc -l) = 2 ] && ping -c 1 -W 1 10.90.0.1",
+        )?;
+        ensure!(features()? == before && before.contains(" sse4.2 ") && !before.contains("avx"), "{before}");
+
+        let driver = fleet.json(&["host", "show", "host-1"])?["status"]["capabilities"]["drivers"][0].take();
+        let (qemu, fallbacks) = (fleet.guests(&fleet.vm("web")?).remove(0), driver["fallbacks"].to_string());
+        assert_eq!(
+            qemu.mentions(r#""aio":"#),
+            !fallbacks.contains("native AIO") && !fallbacks.contains("direct I/O")
+        );
+        assert_eq!(
+            fleet.run(&["doctor"])?.stdout.contains("without its CPU shares"),
+            driver["cpu_tune_problem"].is_string()
+        );
+        // A fast machine gets here before the first samples.
+        let hosts = eventually("a host is sampled", BOOT_LIMIT, || {
+            let hosts = fleet.json(&["top", "hosts"]).map_err(|e| e.to_string())?;
+            if hosts["items"][0].is_null() { Err(hosts.to_string()) } else { Ok(hosts) }
+        })?;
+        let vms = fleet.json(&["top"])?;
+        for item in vms["items"].as_array().into_iter().flatten().chain([&hosts["items"][0]]) {
+            assert_eq!(
+                item["counters"]["stalls"]["cpu_ms"].as_u64() > Some(0),
+                std::fs::read("/proc/pressure/cpu").is_ok(),
+                "{item}"
+            );
+        }
+        Ok(())
     }
 }
