@@ -7,7 +7,11 @@ use dunlin_model::{Invalid, Secret};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::identity::IdentityFiles;
 use crate::strictness;
+
+/// A larger file beside a context file is something else, and is not read. A context takes a few hundred bytes.
+const NEIGHBOUR_BYTES_MAX: u64 = 1 << 20;
 
 /// The contexts, one of which is the current one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +82,16 @@ pub enum ContextError {
         /// Controllers of that cluster, separated by commas.
         endpoints: String,
     },
+    /// Another context file in the same folder uses the name for another cluster, and so has the files of its certificates.
+    #[error(
+        "the context {name:?} in {path} belongs to another cluster, and its certificates would be overwritten"
+    )]
+    TakenBeside {
+        /// The name.
+        name: String,
+        /// Path of that file.
+        path: PathBuf,
+    },
     /// No context was named, and there is no current one.
     #[error("no controller to connect to")]
     Nowhere,
@@ -96,6 +110,16 @@ pub fn check_name(name: &str) -> Result<(), Invalid> {
         ));
     }
     Ok(())
+}
+
+/// The files in the folder of a context file that may be context files too.
+fn neighbours(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    files.filter(move |file| {
+        file.extension() == path.extension()
+            && file.metadata().is_ok_and(|found| found.is_file() && found.len() <= NEIGHBOUR_BYTES_MAX)
+    })
 }
 
 impl Contexts {
@@ -153,13 +177,24 @@ impl Contexts {
         known.is_some_and(|known| known.endpoints.iter().any(|endpoint| endpoints.contains(endpoint)))
     }
 
-    /// Refuses a name that is used for another cluster, unless `force` allows to replace that context.
-    pub fn vacant(&self, name: &str, endpoints: &[String], force: bool) -> Result<(), ContextError> {
-        match self.contexts.get(name) {
-            Some(known) if !force && !self.is_at(name, endpoints) => {
-                Err(ContextError::Taken { name: name.to_owned(), endpoints: known.endpoints.join(",") })
-            }
-            _ => Ok(()),
+    /// Refuses a name that is used for another cluster, in the file at `path` or in one that shares its folder, unless `force` allows to
+    /// replace that context.
+    pub fn vacant(path: &Path, name: &str, endpoints: &[String], force: bool) -> Result<(), ContextError> {
+        let own = Self::read(path)?;
+        if force || own.is_at(name, endpoints) {
+            return Ok(());
+        }
+        if let Some(known) = own.contexts.get(name) {
+            return Err(ContextError::Taken { name: name.to_owned(), endpoints: known.endpoints.join(",") });
+        }
+        let has_name = |other: &PathBuf| {
+            Self::read(other)
+                .is_ok_and(|other| other.contexts.contains_key(name) && !other.is_at(name, endpoints))
+        };
+        let has_certificates = IdentityFiles::of(path, name).authorities.exists();
+        match has_certificates.then(|| neighbours(path).find(has_name)).flatten() {
+            Some(path) => Err(ContextError::TakenBeside { name: name.to_owned(), path }),
+            None => Ok(()),
         }
     }
 
@@ -248,14 +283,30 @@ mod tests {
         let error = read.select("labb").unwrap_err().to_string();
         assert_eq!(error, "there is no context \"labb\"; existing contexts: home, lab");
         let at = |endpoint: &str| vec![endpoint.to_owned(), "https://10.0.0.9:7400".into()];
-        read.vacant("lab", &at("https://10.0.0.1:7400"), false).unwrap();
-        read.vacant("new", &at("https://10.0.0.2:7400"), false).unwrap();
-        read.vacant("lab", &at("https://10.0.0.2:7400"), true).unwrap();
-        let taken = read.vacant("lab", &at("https://10.0.0.2:7400"), false).unwrap_err().to_string();
+        Contexts::vacant(&path, "lab", &at("https://10.0.0.1:7400"), false).unwrap();
+        Contexts::vacant(&path, "new", &at("https://10.0.0.2:7400"), false).unwrap();
+        Contexts::vacant(&path, "lab", &at("https://10.0.0.2:7400"), true).unwrap();
+        let taken =
+            Contexts::vacant(&path, "lab", &at("https://10.0.0.2:7400"), false).unwrap_err().to_string();
         assert!(taken.contains("\"lab\" belongs to another cluster, at https://10.0.0.1:7400"), "{taken}");
         assert!(check_name("lab-ca").is_err() && check_name("lab-cab").is_ok());
         std::fs::write(&path, "contexts: 3").unwrap();
         assert!(matches!(Contexts::read(&path), Err(ContextError::Parse { .. })));
+    }
+
+    #[test]
+    fn a_context_file_does_not_take_the_certificates_of_its_neighbour() {
+        let folder = tempfile::tempdir().unwrap();
+        let [first, second] = ["first.yaml", "second.yaml"].map(|name| folder.path().join(name));
+        let vacant = |endpoint: &str, force| Contexts::vacant(&second, "lab", &[endpoint.to_owned()], force);
+        std::fs::write(folder.path().join("vm.yaml"), "kind: Vm").unwrap();
+        std::fs::write(IdentityFiles::of(&first, "lab").authorities, "").unwrap();
+        vacant("https://b:7400", false).expect("no context has these certificates");
+        std::fs::write(&first, "contexts: {lab: {endpoints: ['https://a:7400']}}").unwrap();
+        let refusal = vacant("https://b:7400", false).unwrap_err();
+        assert!(matches!(&refusal, ContextError::TakenBeside { path, .. } if *path == first), "{refusal}");
+        vacant("https://a:7400", false).expect("it is the same cluster");
+        vacant("https://b:7400", true).expect("it is forced");
     }
 
     #[test]

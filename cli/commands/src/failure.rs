@@ -97,6 +97,9 @@ impl Failure {
 fn advised(error: &ContextError) -> String {
     let advice = match error {
         ContextError::Taken { .. } => ": choose another name, or replace it with --force",
+        ContextError::TakenBeside { .. } => {
+            ": choose another name, give this context file a folder of its own, or replace them with --force"
+        }
         ContextError::Nowhere => {
             ": give --endpoint, set DUNLIN_ENDPOINT, or create a context with `dunlin admin enroll` or `dunlin context join`"
         }

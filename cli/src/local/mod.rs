@@ -49,7 +49,7 @@ pub(crate) async fn up(args: UpArgs, contexts: &Path) -> Result<(), Failure> {
     let is_new = FleetRecord::read(&dir)?.is_none();
     let plan = recorded_or_new(&args, &dir)?;
     let endpoints = plan.endpoints();
-    Contexts::read(contexts)?.vacant(&plan.context, &endpoints, args.force)?;
+    Contexts::vacant(contexts, &plan.context, &endpoints, args.force)?;
     std::fs::create_dir_all(&dir).map_err(Failure::io(format!("creating {}", dir.display())))?;
     // Written first, so that `down` finds everything that an interrupted `up` has made.
     plan.write(&dir)?;

@@ -175,7 +175,7 @@ impl<'a> Plan<'a> {
             let found = format!("the controller is set up for {old}, which this machine no longer has");
             checks.error("address", found, "run `dunlin set-address NEW_ADDRESS`");
         }
-        let vacant = Contexts::read(self.context.contexts)?.vacant(self.context.name, endpoints, false);
+        let vacant = Contexts::vacant(self.context.contexts, self.context.name, endpoints, false);
         if let (Err(taken), false) = (vacant, steps::is_context_of(&self.controller, self.context)?) {
             let advice =
                 format!("pass --as with another name, or run `dunlin context delete {}`", self.context.name);

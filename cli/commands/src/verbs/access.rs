@@ -89,13 +89,13 @@ pub async fn login_at(args: LoginArgs, path: &Path) -> Result<(), Failure> {
     let begun = match link {
         Some(link) => {
             // Before the link is used up.
-            Contexts::read(path)?.vacant(&args.save_as, &controllers, args.force)?;
+            Contexts::vacant(path, &args.save_as, &controllers, args.force)?;
             redeem(&fleet, link, &args).await?
         }
         None => begin(&fleet, &args).await?,
     };
     let mut contexts = Contexts::read(path)?;
-    contexts.vacant(&args.save_as, &begun.controllers, args.force)?;
+    Contexts::vacant(path, &args.save_as, &begun.controllers, args.force)?;
     let files = IdentityFiles::of(path, &args.save_as);
     // A certificate of the same cluster is kept. One of another cluster is useless here.
     if !files.are_of(&begun.authorities)? {

@@ -69,7 +69,7 @@ pub async fn run(
             check_name(&name)?;
             let endpoints: Vec<_> =
                 endpoints.iter().map(|text| endpoint(text)).collect::<Result<_, Invalid>>()?;
-            contexts.vacant(&name, &endpoints, force)?;
+            Contexts::vacant(path, &name, &endpoints, force)?;
             contexts.set(&name, endpoints);
         }
         ContextVerb::Strict { off } => {

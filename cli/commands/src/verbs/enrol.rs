@@ -115,7 +115,7 @@ pub async fn join(args: JoinArgs, contexts: &Path) -> Result<(), Failure> {
     }
     let endpoints: Vec<_> = args.endpoints.iter().map(|text| endpoint(text)).collect::<Result<_, _>>()?;
     // Checked before the token is used up.
-    Contexts::read(contexts)?.vacant(&args.context, &endpoints, args.force)?;
+    Contexts::vacant(contexts, &args.context, &endpoints, args.force)?;
     let fleet = connect(&endpoints, Some(&machine::pinned(&token)?))?;
     let place = Place { contexts, name: &args.context, force: args.force };
     trade(&fleet, &token, (args.name, None), place, Some(endpoints)).await
@@ -140,7 +140,7 @@ async fn trade(
     let given = fleet.identities(async |mut client| client.join(request.clone()).await).await?;
     let mut known = Contexts::read(place.contexts)?;
     let endpoints = endpoints.unwrap_or_else(|| given.controllers.clone());
-    known.vacant(place.name, &endpoints, place.force)?;
+    Contexts::vacant(place.contexts, place.name, &endpoints, place.force)?;
     IdentityFiles::of(place.contexts, place.name).keep(&key, &given)?;
     known.set(place.name, endpoints);
     known.write(place.contexts)?;
