@@ -3,7 +3,10 @@
 use dunlin_commands::failure::Failure;
 use dunlin_commands::output;
 use dunlin_model::{ErrorCode, Fault};
-use dunlin_portal::manual_page;
+use dunlin_portal::{manual_page, page_name};
+
+/// Most pages that a refusal suggests.
+const SUGGESTED_MAX: usize = 6;
 
 /// Prints a page, or without one the list of pages.
 pub(crate) async fn print(page: Option<&str>) -> Result<(), Failure> {
@@ -11,45 +14,56 @@ pub(crate) async fn print(page: Option<&str>) -> Result<(), Failure> {
         let message = "this program was built without the portal, and so without the manual: read the folder docs of its source";
         return Err(Fault::new(ErrorCode::Unsupported, message).into());
     };
-    let Some(name) = page.map(name_of) else { return output::line(&contents(&index)) };
-    let message = format!("the manual has no page `{name}`; `dunlin manual` lists its pages");
-    output::line(&manual_page(&name).await.ok_or_else(|| Fault::new(ErrorCode::NotFound, message))?)
+    let Some(name) = page.map(page_name) else { return output::line(&contents(&index)) };
+    let unknown = || Fault::new(ErrorCode::NotFound, refusal(&index, &name));
+    output::line(&manual_page(&name).await.ok_or_else(unknown)?)
 }
 
-/// The name of a page as it is typed, or copied from a message, a link or a browser.
-fn name_of(page: &str) -> String {
-    let file = page.split('#').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
-    let file = file.trim().to_lowercase();
-    file.trim_end_matches(".md").trim_end_matches(".html").to_owned()
+/// The lines of the first page that list the others: headings, and the rows of tables.
+fn listing(index: &str) -> impl Iterator<Item = &str> {
+    index.lines().skip_while(|line| *line != "## Documentation")
 }
 
-/// The headings and the rows of the tables that end the first page, with the name of each page.
+/// The name and the title of the page in a row.
+fn page_of(row: &str) -> Option<(String, &str)> {
+    let (title, rest) = row.strip_prefix("| [")?.split_once("](")?;
+    Some((page_name(rest.split_once(')')?.0), title))
+}
+
 fn contents(index: &str) -> String {
-    let row = |line: &str| {
-        let (title, rest) = line.strip_prefix("| [")?.split_once("](")?;
-        Some(format!("  {:<24}{title}", name_of(rest.split_once(')')?.0)))
-    };
-    let lines = index.lines().skip_while(|line| *line != "## Documentation");
-    let lines = lines.filter_map(|line| line.strip_prefix("### ").map(str::to_owned).or_else(|| row(line)));
+    let row = |line| page_of(line).map(|(name, title)| format!("  {name:<24}{title}"));
+    let lines =
+        listing(index).filter_map(|line| line.strip_prefix("### ").map(str::to_owned).or_else(|| row(line)));
     lines.collect::<Vec<_>>().join("\n")
+}
+
+/// Suggests the pages whose row has a word that begins with the name.
+fn refusal(index: &str, name: &str) -> String {
+    let has_word = |row: &&str| {
+        row.to_lowercase().split(|c: char| !c.is_alphanumeric()).any(|word| word.starts_with(name))
+    };
+    let pages = listing(index).filter(has_word).filter_map(|row| Some(page_of(row)?.0));
+    let near = match pages.take(SUGGESTED_MAX).collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => none,
+        pages => format!("try {pages}; "),
+    };
+    format!("the manual has no page `{name}`; {near}`dunlin manual` lists its pages")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_page_is_found_however_it_was_copied() {
-        for page in ["numa", "NUMA", "docs/numa.md", "./numa.md#huge-pages", "https://c1:7400/docs/numa.html"]
-        {
-            assert_eq!(name_of(page), "numa");
-        }
-    }
+    const INDEX: &str = "### Early\n## Documentation\n### Use\n| page | contains |\n| [Hosts](./hosts.md) | [draining](b) |\n";
 
     #[test]
     fn the_list_has_the_groups_and_pages_of_the_first_page() {
-        let index =
-            "### Early\n## Documentation\n### Use\n| page | contains |\n| [Hosts](./hosts.md) | [a](b) |\n";
-        assert_eq!(contents(index), format!("Use\n  {:<24}Hosts", "hosts"));
+        assert_eq!(contents(INDEX), format!("Use\n  {:<24}Hosts", "hosts"));
+    }
+
+    #[test]
+    fn an_unknown_name_gets_the_pages_about_it() {
+        assert!(refusal(INDEX, "drain").contains("try hosts;"));
+        assert!(!refusal(INDEX, "rain").contains("hosts"));
     }
 }

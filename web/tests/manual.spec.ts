@@ -31,3 +31,10 @@ test("a page that an older release names is found, in the browser and on the com
   expect(dunlin("manual docs/operating.md")).toContain("# Operating a cluster");
   expect(dunlin("manual")).toMatch(/^ {2}networks +Networks$/m);
 });
+
+test("a typed address leads to its page, or to one that leads on", async ({ page }) => {
+  await page.goto(`${endpoint()}/docs/Networks/`);
+  await expect(page.locator("h1")).toContainText("Networks");
+  const missing = await page.request.get(`${endpoint()}/docs/no-such-page`, { headers: { accept: "text/html" } });
+  expect([missing.status(), missing.headers()["content-type"]]).toEqual([404, "text/html; charset=utf-8"]);
+});

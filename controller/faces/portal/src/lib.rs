@@ -17,6 +17,7 @@ const INDEX: &str = "/index.html";
 /// Files in here have a hash of their content in their name.
 const ASSETS: &str = "/assets/";
 const MANUAL: &str = "/docs/";
+const NO_PAGE: &str = "/docs/404.html";
 const LICENSES: &str = "/licenses.txt";
 /// Shown instead of the portal by a program that was built without it.
 const MISSING: &str = include_str!("missing.html");
@@ -47,14 +48,24 @@ pub async fn manual_page(name: &str) -> Option<String> {
     String::from_utf8(file.data.into_owned()).ok()
 }
 
-/// Where a browser finds the page that it requests as `/docs`, or as older releases name it in their messages.
+/// The name of a page of the manual as it is typed, or copied from a message, a link or a browser.
+#[must_use]
+pub fn page_name(page: &str) -> String {
+    let path = page.split('#').next().unwrap_or_default().trim().trim_end_matches('/');
+    let file = path.rsplit('/').next().unwrap_or_default().to_lowercase();
+    match file.trim_end_matches(".md").trim_end_matches(".html") {
+        "readme" | "docs" => "index".to_owned(),
+        name => name.to_owned(),
+    }
+}
+
+/// Where a browser finds the page that it requests by another spelling, such as that in the messages of older releases.
 fn rendered_page(request: &Request) -> Option<String> {
-    let page = match request.uri().path() {
-        "/docs" | MANUAL => "index",
-        path => path.strip_prefix(MANUAL)?.strip_suffix(".md")?,
-    };
-    (page == "index" || lists(request.headers(), header::ACCEPT, "text/html"))
-        .then(|| format!("{MANUAL}{page}.html"))
+    let path = request.uri().path();
+    let is_root = matches!(path, "/docs" | MANUAL);
+    let is_for_reader = path.starts_with(MANUAL) && lists(request.headers(), header::ACCEPT, "text/html");
+    let name = (is_root || is_for_reader).then(|| page_name(path)).filter(|name| !name.contains('.'))?;
+    Some(format!("{MANUAL}{name}.html")).filter(|page| page != path)
 }
 
 fn file_for(request: &Request) -> Option<&str> {
@@ -78,6 +89,9 @@ async fn respond(source: &Source, path: &str, takes_gzip: bool) -> Option<Respon
     let (status, body, is_gzip) = match source.read(path, takes_gzip).await {
         Some(file) => (StatusCode::OK, Body::from(file.data), file.is_gzip),
         None if path == INDEX => (StatusCode::NOT_IMPLEMENTED, Body::from(MISSING), false),
+        None if path.starts_with(MANUAL) && media_type(path) == media_type(NO_PAGE) => {
+            (StatusCode::NOT_FOUND, Body::from(source.read(NO_PAGE, false).await?.data), false)
+        }
         None => return None,
     };
     let caching = if path.starts_with(ASSETS) { "public, max-age=31536000, immutable" } else { "no-cache" };
@@ -133,12 +147,24 @@ mod tests {
     }
 
     #[test]
+    fn a_page_is_found_however_it_was_copied() {
+        for page in ["numa", "NUMA", "docs/numa.md", "./numa.md#huge-pages", "https://c1:7400/docs/numa.html"]
+        {
+            assert_eq!(page_name(page), "numa");
+        }
+    }
+
+    #[test]
     fn browsers_get_the_rendered_page_of_the_manual() {
         let page = |path: &str, accept: &str| {
             rendered_page(&Request::get(path).header(header::ACCEPT, accept).body(Body::empty()).unwrap())
         };
         assert_eq!(page("/docs", "*/*").as_deref(), Some("/docs/index.html"));
-        assert_eq!(page("/docs/numa.md", "text/html").as_deref(), Some("/docs/numa.html"));
+        assert_eq!(page("/docs/README.md", "text/html").as_deref(), Some("/docs/index.html"));
+        for path in ["/docs/numa.md", "/docs/numa", "/docs/numa/", "/docs/NUMA.html"] {
+            assert_eq!(page(path, "text/html").as_deref(), Some("/docs/numa.html"));
+        }
+        assert_eq!(page("/docs/openapi.json", "text/html"), None);
         assert_eq!(page("/docs/numa.md", "*/*"), None);
         assert_eq!(page("/docs/numa.html", "text/html"), None);
     }
