@@ -7,9 +7,14 @@ import { groups } from "./sources.ts";
 /** Where controllers serve it. Messages of older releases name pages as `docs/NAME.md`. */
 const BASE = "/docs/";
 
-/** Commands are long, and code in the colour of links would be taken for one. */
+/**
+ * Commands are long: on a laptop the outline gives way to them, and becomes the menu that narrow screens have. Code in the colour of links
+ * would be taken for one, and an option must not break after its dashes.
+ */
 const STYLE = `html:root { --vp-layout-max-width: 1600px; --vp-code-color: var(--vp-c-text-1); --vp-code-font-size: 13px; }
-  #app .VPDoc .content-container { max-width: 960px; }`;
+  #app .VPDoc .content-container { max-width: 960px; }
+  .vp-doc :not(pre, a, h1, h2, h3) > code { display: inline-block; max-width: 100%; padding-block: 0; }
+  @media (width < 1600px) { #app .VPDoc .aside { display: none; } #app .VPLocalNav { display: block; } }`;
 
 /** As GitHub makes anchors, so that one link works there and here. */
 const slugify = (heading: string): string =>
@@ -40,6 +45,8 @@ export const config = (folder: string): UserConfig =>
     ],
     markdown: {
       html: false,
+      // The URLs in help texts are placeholders.
+      linkify: false,
       attrs: { disable: true },
       anchor: { slugify },
       // `{{name}}` in a page is text, not an expression of Vue.
@@ -53,7 +60,10 @@ export const config = (folder: string): UserConfig =>
       logo: "/favicon.svg",
       sidebar: groups(readFileSync(`${folder}/index.md`, "utf8")).map((group, at) => ({ ...group, collapsed: at > 0 })),
       outline: [2, 3],
-      search: { provider: "local", options: { detailedView: true } },
+      search: {
+        provider: "local",
+        options: { detailedView: true, miniSearch: { searchOptions: { combineWith: "AND" } } },
+      },
     },
     vite: {
       logLevel: "error",
