@@ -76,9 +76,8 @@ fn verdict(admission: &Admission, name: impl Fn(HostId) -> Option<Name>) -> Stri
     });
     let answer = match admission.answer {
         Answer::Yes => {
-            let tied = admission.tied.len();
-            let but = if tied == 0 { String::new() } else { format!(" but {tied}") };
-            format!("{any} may fail: every VM{but} fits elsewhere ({how})")
+            let movable = if admission.tied.is_empty() { "" } else { " that can leave its host" };
+            format!("{any} may fail: every VM{movable} fits elsewhere ({how})")
         }
         Answer::No => {
             let gap = admission.gaps.first();
