@@ -171,6 +171,11 @@ fn real_qemu_a_file_comes_back_from_a_backup() -> anyhow::Result<()> {
     let site = Site::start_with(1, FILL_SMALL, "")?;
     assert_eq!(column(&site.list(&["/vda1"])?, "name"), json!(["lost+found", "note"]));
     assert_eq!(site.read("/vda1/note")?, b"on ext4");
+    for _ in 0..2 {
+        assert_eq!(stdout(&mut site.curl(1, "/vda1/note")?)?, b"on ext4");
+    }
+    let sessions = fs::read_dir(site.fleet.dir().join("host-2/data/backup-files"))?;
+    assert_eq!(sessions.count(), 1, "a request after a complete download has started another appliance");
     site.refuses("/vda1/hosts", "no file or folder /vda1/hosts")
 }
 

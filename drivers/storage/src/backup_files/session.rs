@@ -42,11 +42,17 @@ impl Job {
         sent.map_err(|_| io::Error::other("the client has stopped reading"))
     }
 
-    async fn finish(self, last: Result<BackupFilesPart, Fault>) {
+    async fn finish(self, ending: Result<Vec<BackupFilesPart>, Fault>) {
         // First, so that the client's next request finds the session free.
         drop(self.load);
-        // The client may have gone.
-        let _ = self.parts.send_timeout(last, IDLE_TIMEOUT).await;
+        let ending =
+            ending.map_or_else(|fault| vec![Err(fault)], |parts| parts.into_iter().map(Ok).collect());
+        for part in ending {
+            // The client may have gone.
+            if self.parts.send_timeout(part, IDLE_TIMEOUT).await.is_err() {
+                return;
+            }
+        }
     }
 }
 
@@ -134,12 +140,12 @@ impl Session {
     ) -> Result<(), GuestfsError> {
         appliance.launch(has_kvm).await?;
         while let Some(job) = current {
-            let last = match respond(appliance, job).await {
+            let ending = match respond(appliance, job).await {
                 Err(error) if error.is_fatal() || !appliance.is_alive().await => return Err(error),
-                last => last.map_err(Fault::from),
+                ending => ending.map_err(Fault::from),
             };
             if let Some(job) = current.take() {
-                job.finish(last).await;
+                job.finish(ending).await;
             }
             *current = self.next_job().await;
         }
@@ -153,23 +159,30 @@ fn sector_bytes(manifest: &Manifest, disk: &Name) -> u32 {
     disks.find(|one| one.name == *disk).and_then(|disk| disk.sector_bytes).unwrap_or(SECTOR_BYTES)
 }
 
-/// Sends all parts of a response but the last, which it returns.
-async fn respond(appliance: &mut Appliance, job: &Job) -> Result<BackupFilesPart, GuestfsError> {
+/// Sends a response, except for the parts that complete it, which it returns. A client that knows a file's size takes the file's last
+/// byte for the end, so that is among them.
+async fn respond(appliance: &mut Appliance, job: &Job) -> Result<Vec<BackupFilesPart>, GuestfsError> {
     if !job.request.download {
-        return timeout(LISTING_TIMEOUT, appliance.list(&job.request)).await?.map(BackupFilesPart::Listing);
+        let listing = timeout(LISTING_TIMEOUT, appliance.list(&job.request)).await??;
+        return Ok(vec![BackupFilesPart::Listing(listing)]);
     }
     let header = appliance.download(&job.request.path).await?;
     job.send(BackupFilesPart::Header(header)).await?;
-    let mut sent_bytes = 0;
+    let (mut read_bytes, mut last_data) = (0, None);
     while let Some(data) = appliance.data().await? {
-        sent_bytes += data.len() as u64;
-        job.send(BackupFilesPart::Data(data.into())).await?;
-    }
-    match header.size_bytes.filter(|size_bytes| *size_bytes != sent_bytes) {
-        Some(size_bytes) => {
-            Err(GuestfsError::Command(format!("it read {sent_bytes} bytes of a file of {size_bytes}")))
+        read_bytes += data.len() as u64;
+        let part = BackupFilesPart::Data(data.into());
+        if header.size_bytes == Some(read_bytes) && last_data.is_none() {
+            last_data = Some(part);
+        } else if last_data.is_none() {
+            job.send(part).await?;
         }
-        None => Ok(BackupFilesPart::End),
+    }
+    match header.size_bytes.filter(|size_bytes| *size_bytes != read_bytes) {
+        Some(size_bytes) => {
+            Err(GuestfsError::Command(format!("it read {read_bytes} bytes of a file of {size_bytes}")))
+        }
+        None => Ok(last_data.into_iter().chain([BackupFilesPart::End]).collect()),
     }
 }
 
