@@ -150,8 +150,10 @@ test("taints and resources", async ({ page }) => {
 });
 
 test("revoke a host, and remove it by the remedies on the overview", async ({ page }) => {
-  await addHost("stolen");
+  const kill = await addHost("stolen");
   startVm("kiosk", "--host stolen");
+  // An agent that came back would be turned away, and get other remedies.
+  kill();
   await visit(page, "/hosts/stolen");
   await complete(page, ["More actions", "Revoke certificates"]);
   expect(dunlin("get event")).toContain("HostRevoked");
