@@ -86,7 +86,10 @@ impl RefusalCause {
             (Self::Expired, _) => {
                 "check the clocks; if they are right, restart its agent with a token from `dunlin token create` in DUNLIN_TOKEN. Its VMs keep running"
             }
-            (Self::Revoked | Self::OtherAuthority, _) => {
+            (Self::Revoked, _) => {
+                "if you trust the machine, restart its agent with a token from `dunlin token create` in DUNLIN_TOKEN; if not, switch it off and remove the host. Until then its VMs keep running"
+            }
+            (Self::OtherAuthority, _) => {
                 "restart its agent with a token from `dunlin token create` in DUNLIN_TOKEN; after a restore, one token serves all hosts. Its VMs keep running"
             }
         }
