@@ -84,6 +84,14 @@ fn real_qemu_a_healthy_cluster_passes() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn simulated_hosts_are_skipped() -> anyhow::Result<()> {
+    let report = selftest(&start(1, 2, "test")?, &[])?;
+    assert_eq!(titles(&report, &[SelftestOutcome::Failed]), [""; 0]);
+    assert!(titles(&report, &[SelftestOutcome::Skipped]).contains(&"links default".to_owned()));
+    Ok(())
+}
+
 mod long {
     use std::process::Stdio;
 

@@ -329,9 +329,12 @@ impl Scope<'_> {
     fn links(&self) -> impl Iterator<Item = Suite> {
         let managed =
             self.networks.iter().filter(|network| !network.spec.host_defined && self.hosts.len() > 1);
-        managed.map(|network| {
+        let mut drivers = self.hosts.iter().flat_map(|host| &host.status.capabilities.drivers).peekable();
+        let are_simulated = drivers.peek().is_some() && drivers.all(|driver| driver.name == DriverName::Test);
+        managed.map(move |network| {
             let subject = Some(network.metadata.name.clone());
-            vec![Step { check: Check::Links, host: None, driver: None, subject, known: None }.alone()]
+            let known = are_simulated.then(|| Verdict::skipped("simulated hosts send no packets"));
+            vec![Step { check: Check::Links, host: None, driver: None, subject, known }.alone()]
         })
     }
 
