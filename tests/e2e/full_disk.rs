@@ -190,9 +190,10 @@ impl Crowded {
         {
             site.ok(&["image", "import", name, &file.display().to_string()])?;
         }
-        let cmdline = std::fs::read_to_string(guest.join("cmdline"))?;
+        // At the usual pace the ticks need another cluster of the disk every 13 s, which halts the guest once the host's disk is full.
+        let cmdline = format!("{} tick.slow=1", std::fs::read_to_string(guest.join("cmdline"))?.trim());
         let create = |name: &str, disks: &[&str]| {
-            let kernel = ["--kernel", "kernel", "--initrd", "initrd", "--cmdline", cmdline.trim()];
+            let kernel = ["--kernel", "kernel", "--initrd", "initrd", "--cmdline", &cmdline];
             let words =
                 [&["vm", "create", name, "--mem-mib", "128"], &kernel[..], disks, &["--start", "--wait"]];
             site.ok(&words.concat())
