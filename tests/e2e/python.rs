@@ -17,7 +17,9 @@ pub(crate) struct Python(tempfile::TempDir);
 impl Python {
     pub(crate) fn install() -> anyhow::Result<Self> {
         let (sdk, mut pip) = (tempfile::tempdir()?, Command::new(format!("{TOOLS}/pip")));
-        pip.args("install --quiet --disable-pip-version-check --no-build-isolation --no-deps --no-compile --target".split(' '));
+        pip.args(
+            "install --quiet --disable-pip-version-check --no-build-isolation --no-deps --target".split(' '),
+        );
         ensure!(
             pip.arg(sdk.path()).arg(format!("{ROOT}/sdk/python")).status()?.success(),
             "the SDK cannot be installed"
