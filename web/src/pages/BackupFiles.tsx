@@ -95,8 +95,8 @@ function Browser({ uid, place }: { uid: string; place: Place }): ReactNode {
     queryFn: ({ pageParam, signal }) => list(place, PAGE_SIZE, pageParam, signal),
     initialPageParam: "",
     getNextPageParam: (page) => page.next_after || undefined,
-    // A backup never changes.
-    staleTime: Infinity,
+    // A backup never changes. With `Infinity`, each download would list the folder again, and so boot a second appliance.
+    staleTime: "static",
   });
   const entries = query.data?.pages.flatMap((page) => page.entries) ?? [];
   const [isFolder, isRoot] = [!!query.data?.pages[0]?.is_folder, place.names.length === 0];
