@@ -78,7 +78,7 @@ async fn probe_kvm(site: &Site) -> AccelProbe {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Qemu, QemuConfig};
+    use super::super::{Qemu, QemuConfig, program};
     use super::*;
 
     /// The long part `server` does the same with a KVM that works.
@@ -91,5 +91,16 @@ mod tests {
         std::os::unix::fs::symlink("/dev/null", device).unwrap();
         until_outdated(&site).await;
         assert!(!kvm(&site).await.evidence.contains("there is no"));
+    }
+
+    #[tokio::test]
+    async fn real_qemu_hardware_is_probed_again_after_a_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let (usual, binary) = (QemuConfig::new(dir.path()), dir.path().join("qemu"));
+        let installed = program::locate(&usual.binary);
+        let site = Qemu::new(QemuConfig { binary: binary.clone(), ..usual }).site;
+        assert!(probe::hardware(&site).await.boards.is_empty());
+        std::os::unix::fs::symlink(installed, binary).unwrap();
+        assert!(probe::hardware(&site).await.boards.contains("none"));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use dunlin_model::VmId;
@@ -157,10 +158,12 @@ fn has_reliable_io_uring(version: [u64; 3]) -> bool {
     version >= [10, 1, 3] || ([10, 0, 7]..[10, 1, 0]).contains(&version)
 }
 
-/// The hardware of this host's QEMU. Asked only once, since the agent is restarted after an update of QEMU.
+/// The hardware of this host's QEMU. Its first response is kept, since the agent is restarted after an update of QEMU. A failure is not,
+/// because a busy host lets the probe time out.
 pub(super) async fn hardware(site: &Site) -> &Hardware {
-    let ask = || async { offers(site).await.map(|offers| offers.hardware).unwrap_or_default() };
-    findings::of(site).await.hardware.get_or_init(ask).await
+    static UNKNOWN: LazyLock<Hardware> = LazyLock::new(Hardware::default);
+    let probe = || async { offers(site).await.map(|offers| offers.hardware) };
+    findings::of(site).await.hardware.get_or_try_init(probe).await.unwrap_or(&UNKNOWN)
 }
 
 /// What one program of QEMU can do.
