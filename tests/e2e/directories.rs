@@ -7,10 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use dunlin_tests::sealed::Sealed;
 use dunlin_tests::{Background, Fleet, FleetOptions, eventually, sealed};
 
 use self::servers::{BASE, SERVICE_PASSWORD, Server, person};
-use crate::portal::{playwright, run_against};
+use crate::portal::{browser, run_against};
 
 /// Limit for a command, and for the leader's next check of a directory.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -83,7 +84,7 @@ fn virsh(fleet: &Fleet, password: &str) -> anyhow::Result<String> {
 }
 
 /// What holds for every kind of server.
-fn people_log_in(fleet: &Fleet) -> anyhow::Result<()> {
+fn people_log_in(sealed: &Sealed, fleet: &Fleet) -> anyhow::Result<()> {
     let login = |who, name, password, expected| check(fleet, who, (&["login", name], password), expected);
     fleet.line("vm create web --driver test")?;
     login("ann", r"CORP\Ann", "secret of ann", "logged in as ann")?;
@@ -109,18 +110,18 @@ fn people_log_in(fleet: &Fleet) -> anyhow::Result<()> {
     ensure!(right.trim() == "web" && wrong.contains("authentication failed"), "{right}{wrong}");
     let test = fleet.run(&["directory", "test", "corp", "--user", "ann"])?.stdout;
     ensure!(test.contains("as user ann: admin in the whole cluster"), "{test}");
-    run_against(&mut playwright("directory.spec.ts"), fleet)
+    run_against(&mut browser(sealed, "directory.spec.ts"), fleet)
 }
 
 #[test]
 fn people_of_openldap_log_in_and_leave() -> anyhow::Result<()> {
-    sealed::run(|_| {
+    sealed::run(|sealed| {
         let fleet = start()?;
         let mut server = Server::slapd(fleet.scratch())?;
         // The first server takes connections, and never responds.
         let _silent = TcpListener::bind("127.0.0.1:1636")?;
         connect(&fleet, &server, &["ldaps://127.0.0.1:1636", "ldap://127.0.0.1"])?;
-        people_log_in(&fleet)?;
+        people_log_in(sealed, &fleet)?;
         let login =
             |who, name, password, expected| check(&fleet, who, (&["login", name], password), expected);
 
@@ -168,11 +169,11 @@ mod long {
 
     #[test]
     fn people_of_a_samba_domain_log_in_and_leave() -> anyhow::Result<()> {
-        sealed::run(|_| {
+        sealed::run(|sealed| {
             let fleet = start()?;
             let server = Server::samba(fleet.scratch())?;
             connect(&fleet, &server, &["127.0.0.1"])?;
-            people_log_in(&fleet)?;
+            people_log_in(sealed, &fleet)?;
             check(&fleet, "ann", (&["login", "Ann@corp.example"], "secret of ann"), "logged in as ann")?;
 
             // A group that takes the name of the bound one gets no role.

@@ -4,18 +4,24 @@ use std::process::Command;
 
 use anyhow::ensure;
 use dunlin_tests::fleet::{binary, guest_dir};
+use dunlin_tests::sealed::Sealed;
 use dunlin_tests::{Fleet, FleetOptions, pool, sealed};
 
 const WEB: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../web");
 
-pub(crate) fn playwright(spec: &str) -> Command {
+/// Only in namespaces: Chromium aborts its requests when the machine gets an interface, as it does with the cluster of each other test.
+pub(crate) fn browser(_: &Sealed, spec: &str) -> Command {
+    playwright(spec)
+}
+
+fn playwright(spec: &str) -> Command {
     let mut command = Command::new(format!("{WEB}/node_modules/.bin/playwright"));
     command.args(["test", spec]).current_dir(WEB);
     command
 }
 
 fn run(spec: &str, controllers: u8, drivers: &'static str) -> anyhow::Result<()> {
-    run_command(&mut playwright(spec), controllers, drivers)
+    sealed::run(|sealed| run_command(&mut browser(sealed, spec), controllers, drivers))
 }
 
 fn run_command(playwright: &mut Command, controllers: u8, drivers: &'static str) -> anyhow::Result<()> {
@@ -44,7 +50,7 @@ fn unit_tests_pass() -> anyhow::Result<()> {
 
 #[test]
 fn the_manual_is_read_and_searched() -> anyhow::Result<()> {
-    sealed::run(|_| run("manual.spec.ts", 1, "test"))
+    run("manual.spec.ts", 1, "test")
 }
 
 #[test]
@@ -57,17 +63,17 @@ mod long {
 
     #[test]
     fn users_get_in() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/login.spec.ts", 1, "test"))
+        run("tasks/login.spec.ts", 1, "test")
     }
 
     #[test]
     fn the_main_path_works_behind_nginx() -> anyhow::Result<()> {
-        sealed::run(|_| run_command(playwright("main.spec.ts").env("BEHIND_NGINX", "1"), 1, "qemu"))
+        sealed::run(|sealed| run_command(browser(sealed, "main.spec.ts").env("BEHIND_NGINX", "1"), 1, "qemu"))
     }
 
     #[test]
     fn proxies_pass_on_addresses_and_their_mistakes_are_shown() -> anyhow::Result<()> {
-        sealed::run(|_| run("proxy.spec.ts", 1, "test"))
+        run("proxy.spec.ts", 1, "test")
     }
 
     #[test]
@@ -82,46 +88,56 @@ mod long {
 
     #[test]
     fn admins_manage_the_cluster_without_a_terminal() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/cluster.spec.ts", 3, "test"))
+        run("tasks/cluster.spec.ts", 3, "test")
     }
 
     #[test]
     fn admins_manage_hosts_without_a_terminal() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/hosts.spec.ts", 1, "test"))
+        run("tasks/hosts.spec.ts", 1, "test")
     }
 
     #[test]
     fn admins_give_vms_host_hardware() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/hardware.spec.ts", 1, "test"))
+        run("tasks/hardware.spec.ts", 1, "test")
     }
 
     #[test]
     fn admins_manage_storage_without_a_terminal() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/storage.spec.ts", 1, "qemu,test"))
+        run("tasks/storage.spec.ts", 1, "qemu,test")
     }
 
     #[test]
     fn admins_get_files_from_a_backup() -> anyhow::Result<()> {
-        sealed::run(|_| {
+        sealed::run(|sealed| {
             let site = crate::backup_files::Site::start(1)?;
             // A downloaded file has a name that is not ASCII.
-            run_against(playwright("tasks/backupFiles.spec.ts").env("LC_ALL", "C.UTF-8"), &site.fleet)
+            run_against(browser(sealed, "tasks/backupFiles.spec.ts").env("LC_ALL", "C.UTF-8"), &site.fleet)
         })
     }
 
     #[test]
     fn admins_manage_vms_without_a_terminal() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/vms.spec.ts", 1, "test"))
+        run("tasks/vms.spec.ts", 1, "test")
+    }
+
+    #[test]
+    fn members_work_within_their_projects() -> anyhow::Result<()> {
+        run("tasks/members.spec.ts", 1, "test")
+    }
+
+    #[test]
+    fn admins_use_alarms_advice_and_timed_actions() -> anyhow::Result<()> {
+        run("tasks/automation.spec.ts", 1, "test")
     }
 
     #[test]
     fn admins_manage_disks_and_cards_without_a_terminal() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/devices.spec.ts", 1, "qemu"))
+        run("tasks/devices.spec.ts", 1, "qemu")
     }
 
     #[test]
     fn admins_reach_guests_without_a_terminal() -> anyhow::Result<()> {
-        sealed::run(|_| run("tasks/consoles.spec.ts", 1, "qemu"))
+        run("tasks/consoles.spec.ts", 1, "qemu")
     }
 
     #[test]
@@ -131,17 +147,16 @@ mod long {
 
     #[test]
     fn edit_forms_change_only_what_their_user_changed() -> anyhow::Result<()> {
-        // Chromium aborts its requests when the machine gets an interface, as it does with the cluster of each other test.
-        sealed::run(|_| run("edits.spec.ts", 1, "test"))
+        run("edits.spec.ts", 1, "test")
     }
 
     #[test]
     fn users_switch_clusters_and_keep_recovery_plans() -> anyhow::Result<()> {
-        sealed::run(|_| {
+        sealed::run(|sealed| {
             let [first, second] = crate::contexts::two_clusters(1)?;
             pool::share(&first, "nas", 1)?;
             let controller = second.controller(1)?.pid.to_string();
-            run_against(playwright("sites.spec.ts").env("SECOND_CONTROLLER", controller), &first)
+            run_against(browser(sealed, "sites.spec.ts").env("SECOND_CONTROLLER", controller), &first)
         })
     }
 }

@@ -434,7 +434,7 @@ mod long {
 
     #[test]
     fn the_portal_adopts_all_newer_guests() -> anyhow::Result<()> {
-        dunlin_tests::sealed::run(|_| {
+        dunlin_tests::sealed::run(|sealed| {
             let (mut all, _h1) = cluster(1)?;
             local(&all, "backup fleet.backup")?.ok()?;
             for name in ["first", "second"] {
@@ -443,7 +443,7 @@ mod long {
             all.bring_back(&all.site.path("fleet.backup").display().to_string())?;
             await_output(&all, "doctor", &["vm first", "vm second"])?;
             let cli = command(&all, "")?;
-            let mut browser = crate::portal::playwright("tasks/restore.spec.ts");
+            let mut browser = crate::portal::browser(sealed, "tasks/restore.spec.ts");
             browser.envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))));
             ensure!(browser.env("DUNLIN", cli.get_program()).status()?.success());
             Ok(())

@@ -103,10 +103,10 @@ mod long {
 
     #[test]
     fn an_admin_connects_a_source_in_the_browser() -> anyhow::Result<()> {
-        sealed::run(|_| {
+        sealed::run(|sealed| {
             let fleet = cluster(1)?;
             let mock = Mock::start(&fleet, 3)?;
-            let mut playwright = crate::portal::playwright("sources.spec.ts");
+            let mut playwright = crate::portal::browser(sealed, "sources.spec.ts");
             crate::portal::run_against(
                 playwright.env("SOURCE", &mock.address).env("SOURCE_PASSWORD", PASSWORD),
                 &fleet,

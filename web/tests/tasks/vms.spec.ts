@@ -3,8 +3,8 @@
 import { createHash } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { expect } from "@playwright/test";
-import { button, choose, fill, link, logIn, row, send, state, submit, test, visit } from "../browser";
-import { addUser, CLUSTER, dunlin, json } from "../cluster";
+import { button, choose, fill, link, row, send, state, submit, test, visit } from "../browser";
+import { CLUSTER, dunlin, json } from "../cluster";
 import { asAdmin, complete, review, startVm } from "./admin";
 import { createVm, importBootImage, pending, reboot, stopAll, vmOf } from "./guests";
 import { webServer } from "./mocks";
@@ -271,71 +271,6 @@ test("a VM that waits for room offers to become smaller", async ({ page }) => {
   await expect(state(page)).toHaveText("Running");
 });
 
-test("a member of one project is not asked for it", async ({ page }) => {
-  importBootImage();
-  dunlin("project create shop");
-  addUser("member", "operator", "shop");
-  await logIn(page, "member");
-  await visit(page, "/create?source=boot");
-  await expect(page.locator("form").getByLabel("Project")).toHaveCount(0);
-  await page.getByText("More options").click();
-  await fill(page, { Name: "till", Driver: "test" });
-  await send(page);
-  await expect(state(page)).toHaveText("Running");
-  await link(page, "Firewall").click();
-  await complete(page, "Add rule", { Ports: "22" });
-  await link(page, "Hardware").click();
-  await complete(page, "Edit firmware and devices", { Watchdog: true });
-  expect(json("vm list --field-selector spec.project=shop").items).toMatchObject([
-    { spec: { next: { watchdog: true }, nics: [{ groups: [expect.stringMatching(/till$/)] }] } },
-  ]);
-});
-
-test("a member's names and rules stay within the project", async ({ page }) => {
-  importBootImage();
-  dunlin("project create bank");
-  addUser("teller", "operator", "bank");
-  startVm("twin");
-  dunlin("sg create twin");
-  await logIn(page, "teller");
-  await visit(page, "/create?source=boot");
-  await page.getByText("More options").click();
-  await createVm(page, { Name: "twin", Driver: "test" });
-  await complete(page, "Add rule", { "Relative to": "VMs with a label", Label: "app=db" });
-  await link(page, "Firewall").click();
-  await complete(page, "Add rule", { Ports: "22" });
-  await expect(row(page, "tcp/22")).toContainText("twin");
-  await visit(page, "/rules");
-  await expect(row(page, "app=db")).toContainText("Its project");
-  await review(page, "rules of a member");
-  expect(vmOf("bank.twin").spec).toMatchObject({
-    placement: { project_only: true },
-    nics: [{ groups: ["twin"] }],
-  });
-
-  await logIn(page, "admin", "/vms/bank.twin");
-  await complete(page, "Choose hosts", { "Its affinity rules match only VMs of its project": false });
-  expect(vmOf("bank.twin").spec.placement.project_only).toBeUndefined();
-  await link(page, "Firewall").click();
-  await expect(row(page, "tcp/22")).toBeVisible();
-  await complete(page, "Add rule", { Ports: "80" });
-  expect([json("sg show bank.twin").spec.rules.length, json("sg show twin").spec.rules]).toEqual([2, undefined]);
-  await complete(page, ["More actions", "Rename"], { Name: "vault" });
-  await expect(page).toHaveURL(/vms\/vault$/);
-});
-
-test("the address of a member's VM means the same VM to an admin", async ({ page }) => {
-  dunlin("project create mill");
-  addUser("miller", "operator", "mill");
-  dunlin("vm create wheel --driver test");
-  dunlin("vm create wheel --driver test --project mill");
-  await logIn(page, "miller", "/vms/wheel/hardware");
-  await expect(page).toHaveURL(new RegExp(`${vmOf("mill/wheel").metadata.uid}/hardware`));
-  await expect(page.locator("h1")).toHaveText("wheel");
-  await logIn(page, "admin", new URL(page.url()).pathname);
-  await expect(page.locator("h1")).toHaveText("mill.wheel");
-});
-
 test("several VMs are created together, or not at all", async ({ page }) => {
   importBootImage();
   await visit(page, "/create?source=boot");
@@ -354,75 +289,6 @@ test("several VMs are created together, or not at all", async ({ page }) => {
   await expect(page.locator("tbody tr")).toHaveText([/^node-1Running/, /^node-2Running/, /^node-3Running/]);
 });
 
-test("alarms fire for admins and members, and are silenced", async ({ page }) => {
-  dunlin("project create farm");
-  addUser("farmer", "operator", "farm");
-  dunlin("vm create plough --driver test");
-  startVm("plough", "--project farm --label app=plough --sim-cpu-percent 90");
-  const condition = { Measure: "CPU use", "Threshold, %": "50", "Lasting for": "10 s" };
-  const problems = page.locator(".problem", { hasText: "CPU use at 50 % or more for 10 s" });
-  await link(page, "Alarms").click();
-  await expect(row(page, "host-cpu-pressure")).toContainText("CPU pressure at 60 % or more for 15 min");
-  await complete(page, "Add alarm", { Name: "hot", ...condition, "Only with these labels": "app=plough" });
-
-  await logIn(page, "farmer", "/alarms");
-  await complete(page, "Add alarm", { Name: "mine", ...condition });
-  await expect(page.locator("tbody tr")).toHaveText([/^mineFiring.*plough/]);
-  await link(page, "Overview").click();
-  await expect(problems).toHaveCount(1);
-  await review(page, "alarm of a member");
-  await complete(page, "Silence", { For: "30m" });
-  await expect(problems).toHaveCount(0);
-
-  await logIn(page, "admin", "/alarms");
-  await expect(row(page, "hot")).toContainText("Firing");
-  await expect(row(page, "mine")).toContainText("Silenced");
-  await review(page, "alarms");
-  await choose(page, "Actions for mine", "End silence");
-  await expect(row(page, "mine")).toContainText("Firing");
-  await visit(page, "/");
-  await expect(problems).toHaveText([/Alarm hot/, /Alarm mine/]);
-  await review(page, "alarms in the overview");
-  await problems.last().getByRole("link", { name: "plough" }).click();
-  await expect(page.locator("h1")).toHaveText("farm.plough");
-  await visit(page, "/settings/health");
-  await complete(page, "Silence");
-  expect(json("alarm show hot").spec.silenced_until).toBeDefined();
-  await visit(page, "/alarms");
-  await complete(page, ["Actions for hot", "Delete"]);
-  await expect(row(page, "hot")).toHaveCount(0);
-});
-
-test("advice resizes a VM, and shuts an idle one down", async ({ page }) => {
-  const names = ["roomy", "sleepy"];
-  for (const name of names) startVm(name, "--cpus 4 --mem-mib 512");
-  await link(page, "Planning").click();
-  await expect(page.getByText("Too little history", { exact: true })).toBeVisible();
-  await review(page, "too little history");
-
-  // Advice needs days of history.
-  const [roomy, sleepy] = names.map((name) => {
-    return { name, uid: vmOf(name).metadata.uid, project: "default", cpus: 4, mem_mib: 512 };
-  });
-  const vms = [
-    { ...roomy, verdict: "too_large", advised_cpus: 2, advised_mem_mib: 256, evidence: "its peak was 0.9 CPUs" },
-    { ...sleepy, verdict: "idle", evidence: "it has used under 1 % of a CPU for 14 days" },
-  ];
-  const trends = [{ resource: "space", pool: "nas", used: 900, capacity: 1024, verdict: "full in 12 days" }];
-  const advice = { vms, trends, more_vms: 0, judged_vms: 5, unjudged_vms: 1, days_min: 7 };
-  await page.route("**/v1/advice", (route) => route.fulfill({ json: advice }));
-  await page.reload();
-  await expect(row(page, "nas")).toContainText("Full in 12 days");
-  await expect(row(page, "roomy")).toContainText("4 → 2 vCPUs, 512 MiB → 256 MiB");
-  await review(page, "advice");
-  await button(page, "Resize").click();
-  await expect(page.getByText("roomy gets its new size at its next start")).toBeVisible();
-  await complete(page, "Shut down");
-  await expect.poll(() => vmOf("sleepy").status.phase).toBe("Stopped");
-  await link(page, "roomy").click();
-  await expect(pending(page)).toHaveCount(2);
-});
-
 test("an import that has ended halfway can be kept", async ({ page }) => {
   dunlin("vm create halfway --driver test");
   const vm = vmOf("halfway");
@@ -438,70 +304,6 @@ test("an import that has ended halfway can be kept", async ({ page }) => {
   await send(page);
   // Only the page was told of an original.
   await expect(page.getByRole("dialog").getByRole("alert")).toContainText("halfway was not imported from a source");
-});
-
-test("a timed action runs, shows what it skipped, and is paused", async ({ page }) => {
-  for (const name of ["ticking", "frozen"]) startVm(name, "--label env=timed");
-  dunlin("vm pause frozen --wait");
-  await link(page, "Timed actions").click();
-  await button(page, "Add timed action").click();
-  await fill(page, { Name: "often", Action: "Shut VMs down", "VMs with these labels": "env=timed" });
-  await expect(page.getByText("Matches 2 VMs")).toBeVisible();
-  await submit(page, { "Interval, minutes": "1" });
-  await button(page, "Add timed action").click();
-  await fill(page, { Name: "nightly", For: "One VM", VM: "ticking", "Snapshots to keep": "32" });
-  await review(page, "Add a timed action");
-  await send(page);
-  await expect(page.getByLabel("Snapshots to keep")).toBeFocused();
-  await submit(page, { "Snapshots to keep": "2" });
-  await expect(row(page, "nightly")).toContainText("keeping 2daily at 02:00");
-  await expect(row(page, "often")).toContainText(/1 VM done, 1 skipped.*frozen: It is paused/);
-  await choose(page, "Actions for often", "Pause");
-  await expect(row(page, "often")).toContainText("Paused");
-  await review(page, "Timed actions");
-  await choose(page, "Actions for often", "Last runs");
-  await review(page, "Last runs");
-  await button(page, "Close").click();
-  await complete(page, ["Actions for often", "Edit"], { "Interval, minutes": "" });
-  await choose(page, "Actions for often", "Resume");
-  await expect(row(page, "often")).not.toContainText("Paused");
-  for (const name of ["often", "nightly"]) await complete(page, [`Actions for ${name}`, "Delete"]);
-  await expect(page.getByText("No timed actions")).toBeVisible();
-  dunlin("vm destroy frozen --wait");
-});
-
-test("a member sets, moves and removes the expiry of a VM", async ({ page }) => {
-  dunlin("project create class");
-  addUser("teacher", "operator", "class");
-  for (const flags of ["", " --project class"]) dunlin(`vm create lesson --driver test${flags}`);
-  const inDays = (days: number) => new Date(Date.now() + days * 86_400_000).toISOString().slice(0, 16);
-  const expiries = () => json("timed-action list --field-selector spec.action=expire").items;
-  const fact = page.locator(".facts > div", { hasText: "Expiry" });
-  await logIn(page, "teacher", "/vms/lesson");
-  await choose(page, "More actions", "Set expiry");
-  await fill(page, { Expires: inDays(-2) });
-  await send(page);
-  await expect(page.getByRole("alert")).toContainText("Has passed");
-  await submit(page, { Expires: inDays(30) });
-  await expect(fact).toContainText("not deleted");
-  expect(expiries()[0].spec.delete_after_s).toBeUndefined();
-  await complete(page, ["More actions", "Set expiry"], {
-    Expires: inDays(2),
-    Then: "delete",
-    "Delete it after": "14 d",
-  });
-  await expect(fact).toContainText("deleted if it stays off for 14 d");
-  await review(page, "VM with an expiry");
-  await link(page, "Timed actions").click();
-  await expect(row(page, "lesson")).toContainText("Warned");
-  await review(page, "Expiry among timed actions");
-
-  await logIn(page, "admin", "/vms/class.lesson/events");
-  await expect(page.getByText("expires soon")).toBeVisible();
-  await review(page, "Warning of an expiry");
-  await button(page, "Set expiry").click();
-  await submit(page, { Then: "never" });
-  expect(expiries()).toEqual([]);
 });
 
 test("an image is imported from the catalog, and checked", async ({ page }) => {
