@@ -27,7 +27,7 @@ impl Python {
         Ok(Self(sdk))
     }
 
-    /// Runs a program with further variables. The user `ada` is an admin of the cluster.
+    /// Runs a program, which its arguments may follow, with further variables. The user `ada` is an admin of the cluster.
     pub(crate) fn run(
         &self,
         fleet: &Fleet,
@@ -37,8 +37,10 @@ impl Python {
         fleet.run_with_input(&["user", "create", "ada"], &format!("{PASSWORD}\n"))?.ok()?;
         fleet.ok(&["binding", "create", "ada", "--role", "admin", "--user", "ada"])?;
         let (endpoints, leader) = (fleet.endpoints()?, usize::try_from(fleet.leader()?)?);
+        let (file, arguments) = program.split_once(' ').unwrap_or((program, ""));
         let status = Command::new(format!("{TOOLS}/python"))
-            .args(["-B", &format!("{ROOT}/tests/python/{program}")])
+            .args(["-B", &format!("{ROOT}/tests/python/{file}")])
+            .args(arguments.split_whitespace())
             .current_dir(fleet.scratch())
             .env("PYTHONPATH", self.0.path())
             .env("DUNLIN", binary()?)
@@ -92,7 +94,27 @@ mod long {
     }
 
     #[test]
-    fn every_response_fits_the_description() -> anyhow::Result<()> {
+    fn the_first_quarter_of_the_routes_fits_the_description() -> anyhow::Result<()> {
+        responses_fit_the_description("1/4")
+    }
+
+    #[test]
+    fn the_second_quarter_of_the_routes_fits_the_description() -> anyhow::Result<()> {
+        responses_fit_the_description("2/4")
+    }
+
+    #[test]
+    fn the_third_quarter_of_the_routes_fits_the_description() -> anyhow::Result<()> {
+        responses_fit_the_description("3/4")
+    }
+
+    #[test]
+    fn the_last_quarter_of_the_routes_fits_the_description() -> anyhow::Result<()> {
+        responses_fit_the_description("4/4")
+    }
+
+    /// All routes together take ten minutes of one CPU, half of it for the six that take the spec of a VM.
+    fn responses_fit_the_description(shard: &str) -> anyhow::Result<()> {
         let fleet = with_pool("test")?;
         std::fs::write(fleet.scratch().join("disk"), [1; 512])?;
         fleet.ok(&["image", "import", "disk", &fleet.scratch().join("disk").display().to_string()])?;
@@ -105,6 +127,6 @@ mod long {
         ] {
             fleet.ok(&command.split(' ').collect::<Vec<_>>())?;
         }
-        Python::install()?.run(&fleet, "conformance.py", &[])
+        Python::install()?.run(&fleet, &format!("conformance.py {shard}"), &[])
     }
 }

@@ -1,4 +1,7 @@
-"""Has schemathesis send generated requests to every route, and compare the responses with the description."""
+"""Has schemathesis send generated requests to the routes, and compare the responses with the description.
+
+With the argument 2/4 it takes every fourth route, beginning with the second.
+"""
 
 import json
 import os
@@ -45,5 +48,8 @@ Path("openapi.json").write_text(json.dumps(description))
 command = [Path(sys.executable).with_name("schemathesis"), "run", "openapi.json"]
 command += ["--url", context.endpoints[0], "--tls-verify", context.authorities]
 command += ["--header", f"Authorization: Bearer {token}", "--checks", CHECKS, "--seed", "1", "--max-examples", "10"]
-command += [option for operation in LEFT_OUT for option in ("--exclude-operation-id", operation)]
+shard, shards = map(int, sys.argv[1].split("/"))
+operations = [operation["operationId"] for path in description["paths"].values() for operation in path.values()]
+operations = [operation for operation in operations if operation not in LEFT_OUT][shard - 1 :: shards]
+command += [option for operation in operations for option in ("--include-operation-id", operation)]
 sys.exit(subprocess.run(command).returncode)
