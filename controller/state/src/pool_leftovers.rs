@@ -7,7 +7,7 @@ use dunlin_model::host::Host;
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::task::{TaskPhase, TaskSpec};
-use dunlin_model::vm::{Built, Disk, Vm};
+use dunlin_model::vm::{Built, Disk, Vm, VmPhase};
 use dunlin_model::{ErrorCode, Invalid, Kind, Name, Object, PoolId, TaskId, VmId, VolumeId};
 use uuid::Uuid;
 
@@ -97,6 +97,7 @@ pub(crate) fn remove(
         {
             return Err(Rejected::new(ErrorCode::InUse, format!("cannot remove {owner}: {user}")));
         }
+        refuse_possibly_misplaced(draft.state, *owner)?;
         pool::discard(draft, *owner, &[pool.clone()].into());
     }
     let message = format!("the hosts remove the data of {} objects", owners.len());
@@ -104,6 +105,18 @@ pub(crate) fn remove(
     act::progress(draft, uid, TaskPhase::Succeeded, 100, &message, None)?;
     draft.answer(Kind::Task, uid.0);
     Ok(())
+}
+
+/// Only a guest proves that a VM's disks are where the cluster expects them. After a restore by an earlier release, or a move by hand, the
+/// leftovers with its UID may be the only copy.
+fn refuse_possibly_misplaced(state: &State, owner: Uuid) -> Result<(), Rejected> {
+    let has_no_guest = |vm: &&Vm| !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused);
+    let Some(vm) = state.vm(VmId(owner)).filter(has_no_guest) else { return Ok(()) };
+    let message = format!(
+        "cannot remove {owner}: it may be the only copy of the disks of VM {}; start that VM first, to show that it has others",
+        vm.metadata.name
+    );
+    Err(Rejected::new(ErrorCode::WrongState, message))
 }
 
 /// Describes a guest that may use the data. Not every kind of storage shows what is open.

@@ -163,6 +163,25 @@ fn real_qemu_a_link_on_any_host_protects_a_leftover() -> anyhow::Result<()> {
     fleet.line(&remove).map(drop)
 }
 
+#[test]
+fn real_qemu_the_misplaced_disk_of_a_vm_is_not_removed() -> anyhow::Result<()> {
+    let fleet = cluster()?;
+    let (old, new) = (pool::share(&fleet, "old", 1)?, fleet.scratch().join("new"));
+    fleet.line("vm create web --mem-mib 64 --disk size=8,pool=old --start --wait")?;
+    fleet.line("vm destroy web --wait")?;
+    let uid: String = serde_json::from_value(fleet.json(&["vm", "show", "web"])?["metadata"]["uid"].take())?;
+    let [expected, misplaced] = [&old, &new].map(|pool| pool.join("volumes").join(&uid));
+    std::fs::create_dir_all(new.join("volumes"))?;
+    std::fs::rename(&expected, &misplaced)?;
+    fleet.line(&format!("pool create new --path {} --wait", new.display()))?;
+    doctor_says(&fleet, "data of 1 VMs or volumes")?;
+    let remove = format!("pool leftovers new --remove {uid}");
+    refuses(&fleet, &remove, "the only copy of the disks of VM web")?;
+    ensure!(std::process::Command::new("cp").arg("-a").args([misplaced, expected]).status()?.success());
+    fleet.line("vm start web --wait")?;
+    fleet.line(&remove).map(drop)
+}
+
 /// The VM that was made before keeps the image that it builds on.
 #[test]
 fn real_qemu_a_template_moves_out_of_a_pool() -> anyhow::Result<()> {
