@@ -112,13 +112,25 @@ pub fn check_name(name: &str) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// The files in the folder of a context file that may be context files too.
-fn neighbours(path: &Path) -> impl Iterator<Item = PathBuf> {
+/// The other context files in the folder of `path` that have a context with this name, and so the same files of certificates. Each comes
+/// with its contexts, or with none if it has a syntax error.
+pub fn neighbours_with(path: &Path, name: &str) -> impl Iterator<Item = (PathBuf, Contexts)> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let files = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    files.filter(move |file| {
-        file.extension() == path.extension()
-            && file.metadata().is_ok_and(|found| found.is_file() && found.len() <= NEIGHBOUR_BYTES_MAX)
+    let own = path.canonicalize().ok();
+    let candidates = files.filter(move |file| {
+        file.metadata().is_ok_and(|found| found.is_file() && found.len() <= NEIGHBOUR_BYTES_MAX)
+            && file.canonicalize().ok() != own
+    });
+    candidates.filter_map(move |file| {
+        let text = std::fs::read_to_string(&file).ok().filter(|text| text.contains("endpoints"))?;
+        match Contexts::read(&file) {
+            Ok(read) => read.contexts.contains_key(name).then_some((file, read)),
+            Err(_) => {
+                let has_key = |key: &str| text.lines().any(|line| line.trim().strip_suffix(':') == Some(key));
+                (has_key("contexts") && has_key(name)).then(|| (file, Contexts::default()))
+            }
+        }
     })
 }
 
@@ -187,13 +199,11 @@ impl Contexts {
         if let Some(known) = own.contexts.get(name) {
             return Err(ContextError::Taken { name: name.to_owned(), endpoints: known.endpoints.join(",") });
         }
-        let has_name = |other: &PathBuf| {
-            Self::read(other)
-                .is_ok_and(|other| other.contexts.contains_key(name) && !other.is_at(name, endpoints))
-        };
-        let has_certificates = IdentityFiles::of(path, name).authorities.exists();
-        match has_certificates.then(|| neighbours(path).find(has_name)).flatten() {
-            Some(path) => Err(ContextError::TakenBeside { name: name.to_owned(), path }),
+        if !IdentityFiles::of(path, name).authorities.exists() {
+            return Ok(());
+        }
+        match neighbours_with(path, name).find(|(_, other)| !other.is_at(name, endpoints)) {
+            Some((path, _)) => Err(ContextError::TakenBeside { name: name.to_owned(), path }),
             None => Ok(()),
         }
     }
@@ -297,7 +307,7 @@ mod tests {
     #[test]
     fn a_context_file_does_not_take_the_certificates_of_its_neighbour() {
         let folder = tempfile::tempdir().unwrap();
-        let [first, second] = ["first.yaml", "second.yaml"].map(|name| folder.path().join(name));
+        let [first, second] = ["first", "second.yaml"].map(|name| folder.path().join(name));
         let vacant = |endpoint: &str, force| Contexts::vacant(&second, "lab", &[endpoint.to_owned()], force);
         std::fs::write(folder.path().join("vm.yaml"), "kind: Vm").unwrap();
         std::fs::write(IdentityFiles::of(&first, "lab").authorities, "").unwrap();
@@ -307,6 +317,9 @@ mod tests {
         assert!(matches!(&refusal, ContextError::TakenBeside { path, .. } if *path == first), "{refusal}");
         vacant("https://a:7400", false).expect("it is the same cluster");
         vacant("https://b:7400", true).expect("it is forced");
+        assert_eq!(neighbours_with(&first, "lab").count(), 0, "a file is not its own neighbour");
+        std::fs::write(&first, "contexts:\n  lab:\n    endpoints: [").unwrap();
+        vacant("https://b:7400", false).expect_err("the file may be repaired");
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub mod wait;
 mod watch;
 
 pub use connect::{ConnectOptions, Connection};
-pub use contexts::{Context, ContextError, Contexts, check_name};
+pub use contexts::{Context, ContextError, Contexts, check_name, neighbours_with};
 pub use dunlin_model as model;
 pub use dunlin_model::{Fault, document};
 pub use dunlin_pki as pki;

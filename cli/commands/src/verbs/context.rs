@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use clap::Subcommand;
-use dunlin_client::{Contexts, IdentityFiles, check_name, endpoint, identity_of, renew, strictness};
+use dunlin_client::{
+    Contexts, IdentityFiles, check_name, endpoint, identity_of, neighbours_with, renew, strictness,
+};
 use dunlin_model::{ErrorCode, Fault, Invalid};
 use serde_json::json;
 
@@ -88,14 +90,22 @@ pub async fn run(
     Ok(())
 }
 
-/// Deletes a context from the file at `path`, and its certificates. No other context becomes the current one.
+/// Deletes a context from the file at `path`, and its certificates unless another file uses them. No other context becomes the current one.
 pub fn delete(path: &Path, name: &str) -> Result<(), Failure> {
     let mut known = Contexts::read(path)?;
     known.endpoints(Some(name))?;
     known.contexts.remove(name);
     known.current.take_if(|current| current == name);
     known.write(path)?;
-    IdentityFiles::of(path, name).remove();
+    match neighbours_with(path, name).next() {
+        Some((other, _)) => {
+            output::remark(&format!(
+                "the certificates of {name} are kept, because {} uses them",
+                other.display()
+            ));
+        }
+        None => IdentityFiles::of(path, name).remove(),
+    }
     Ok(())
 }
 
@@ -141,5 +151,25 @@ fn list(contexts: &Contexts, path: &Path, format: Format) -> Result<(), Failure>
             let who = context.user.clone().or(shown).unwrap_or_else(|| "none".to_owned());
             output::line(&format!("{mark} {name}  {who}  {}", context.endpoints.join(",")))
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_deleted_with_the_last_context_that_uses_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let files = ["contexts.yaml", "copy"].map(|name| folder.path().join(name));
+        let key = IdentityFiles::of(&files[0], "lab").shown;
+        std::fs::write(&key, "").unwrap();
+        for file in &files {
+            std::fs::write(file, "contexts: {lab: {endpoints: ['https://a:7400']}}").unwrap();
+        }
+        delete(&files[1], "lab").unwrap();
+        assert!(key.exists());
+        delete(&files[0], "lab").unwrap();
+        assert!(!key.exists());
     }
 }
