@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use dunlin_model::host::Host;
+use dunlin_model::host::{Host, HostPhase};
 use dunlin_model::pool::Pool;
 use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::task::{TaskPhase, TaskSpec};
@@ -110,11 +110,19 @@ pub(crate) fn remove(
 /// Only a guest proves that a VM's disks are where the cluster expects them. After a restore by an earlier release, or a move by hand, the
 /// leftovers with its UID may be the only copy.
 fn refuse_possibly_misplaced(state: &State, owner: Uuid) -> Result<(), Rejected> {
-    let has_no_guest = |vm: &&Vm| !matches!(vm.status.phase, VmPhase::Running | VmPhase::Paused);
-    let Some(vm) = state.vm(VmId(owner)).filter(has_no_guest) else { return Ok(()) };
+    let Some(Vm { metadata, status, .. }) = state.vm(VmId(owner)) else { return Ok(()) };
+    let host = status.host.and_then(|host| state.host(host));
+    let has_guest = matches!(status.phase, VmPhase::Running | VmPhase::Paused)
+        && host.is_some_and(|host| host.status.phase == HostPhase::Up);
+    let has_removed_disks = !status.kept_disks.is_empty() || !status.kept_in_pools.is_empty();
+    let advice = match (has_guest, has_removed_disks) {
+        (true, false) => return Ok(()),
+        (false, _) => "that VM has to run on a host that is up",
+        (true, true) => "add or discard the disks that were removed from that VM",
+    };
     let message = format!(
-        "cannot remove {owner}: it may be the only copy of the disks of VM {}; start that VM first, to show that it has others",
-        vm.metadata.name
+        "cannot remove {owner}: it may be the only copy of the disks of VM {}; {advice}",
+        metadata.name
     );
     Err(Rejected::new(ErrorCode::WrongState, message))
 }

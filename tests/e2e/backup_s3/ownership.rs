@@ -178,7 +178,11 @@ fn real_qemu_the_misplaced_disk_of_a_vm_is_not_removed() -> anyhow::Result<()> {
     let remove = format!("pool leftovers new --remove {uid}");
     refuses(&fleet, &remove, "the only copy of the disks of VM web")?;
     ensure!(std::process::Command::new("cp").arg("-a").args([misplaced, expected]).status()?.success());
+    fleet.line("vm set web --add-disk size=8,pool=old,name=data")?;
+    fleet.line("vm set web --remove-disk data")?;
     fleet.line("vm start web --wait")?;
+    refuses(&fleet, &remove, "discard the disks that were removed")?;
+    fleet.line("vm discard-disk web data")?;
     fleet.line(&remove).map(drop)
 }
 
