@@ -123,12 +123,14 @@ pub fn neighbours_with(path: &Path, name: &str) -> impl Iterator<Item = (PathBuf
             && file.canonicalize().ok() != own
     });
     candidates.filter_map(move |file| {
-        let text = std::fs::read_to_string(&file).ok().filter(|text| text.contains("endpoints"))?;
-        match Contexts::read(&file) {
+        let bytes = std::fs::read(&file).ok()?;
+        let text = String::from_utf8_lossy(&bytes);
+        match text.contains("endpoints").then(|| Contexts::read(&file))? {
             Ok(read) => read.contexts.contains_key(name).then_some((file, read)),
             Err(_) => {
-                let has_key = |key: &str| text.lines().any(|line| line.trim().strip_suffix(':') == Some(key));
-                (has_key("contexts") && has_key(name)).then(|| (file, Contexts::default()))
+                let has_key =
+                    |key| text.lines().any(|line| line.split(':').next().map(str::trim) == Some(key));
+                (has_key("endpoints") && has_key(name)).then(|| (file, Contexts::default()))
             }
         }
     })
@@ -318,8 +320,10 @@ mod tests {
         vacant("https://a:7400", false).expect("it is the same cluster");
         vacant("https://b:7400", true).expect("it is forced");
         assert_eq!(neighbours_with(&first, "lab").count(), 0, "a file is not its own neighbour");
-        std::fs::write(&first, "contexts:\n  lab:\n    endpoints: [").unwrap();
-        vacant("https://b:7400", false).expect_err("the file may be repaired");
+        for broken in [&b"contexts\n  lab:\n"[..], b"contexts:\n  lab\n", b"# \xe9\ncontexts:\n  lab:\n"] {
+            std::fs::write(&first, [broken, b"    endpoints: ['https://a:7400']"].concat()).unwrap();
+            vacant("https://b:7400", false).expect_err("the file may be repaired");
+        }
     }
 
     #[test]
