@@ -37,9 +37,7 @@ use tokio::task::JoinSet;
 use crate::Hypervisor;
 use crate::hypervisor::Launch;
 use crate::process::{Process, ProcessId};
-use crate::process_tree::{
-    Backend, ConsoleInput, Fault, GuestEvent, Live, Place, ProcessEnd, ProcessTree, Reset,
-};
+use crate::process_tree::{Backend, ConsoleInput, Fault, GuestEvent, Live, Place, ProcessEnd, ProcessTree};
 
 /// A file to which hooks write a line for each start of the container.
 const HOOK_LOG: &str = "told";
@@ -164,10 +162,6 @@ impl Backend for Lxc {
 
     async fn press(&self, live: &Live) -> Result<(), Fault> {
         tools::run("lxc-stop", &live.place, &["--nokill", "--nowait"]).await.map(drop)
-    }
-
-    async fn reset(&self, _live: &Live) -> Result<Reset, Fault> {
-        Ok(Reset::NewProcess)
     }
 
     fn kill(&self, live: &Live) {

@@ -58,15 +58,6 @@ pub(crate) enum ProcessEnd {
     Died(String),
 }
 
-/// How a hypervisor resets a guest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reset {
-    /// The machine restarts in its process, and reports that.
-    InPlace,
-    /// The process is killed, and a new one is started.
-    NewProcess,
-}
-
 /// How input reaches the console of a guest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ConsoleInput {
@@ -152,9 +143,6 @@ pub(crate) trait Backend: Send + Sync + std::fmt::Debug + 'static {
 
     /// Presses the power button.
     async fn press(&self, live: &Live) -> Result<(), Fault>;
-
-    /// Restarts the machine, or says that the process has to be killed for that.
-    async fn reset(&self, live: &Live) -> Result<Reset, Fault>;
 
     /// Kills the guest.
     fn kill(&self, live: &Live);

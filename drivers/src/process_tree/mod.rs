@@ -34,7 +34,7 @@ use dunlin_model::{Incarnation, VmId};
 use tokio::sync::{OnceCell, broadcast, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-pub(crate) use self::backend::{Backend, ConsoleInput, Fault, GuestEvent, Live, Place, ProcessEnd, Reset};
+pub(crate) use self::backend::{Backend, ConsoleInput, Fault, GuestEvent, Live, Place, ProcessEnd};
 use self::owner::{Answer, Ask, State, Verb};
 use crate::DriverError;
 use crate::error::DriverErrorKind;

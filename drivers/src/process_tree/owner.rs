@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Site;
-use super::backend::{Backend, Fault, GuestEvent, Live, Place, ProcessEnd, Reset};
+use super::backend::{Backend, Fault, GuestEvent, Live, Place, ProcessEnd};
 use super::fork::PendingOwner;
 use super::record::Record;
 use super::{START_DEADLINE, console};
@@ -228,12 +228,9 @@ impl<B: Backend> Owner<B> {
     async fn reset(&mut self) -> Result<(), Fault> {
         let live = self.running()?;
         // The guest is meant to run again after a reset.
-        self.record.pressed = false;
-        if self.site.backend.reset(&live).await? == Reset::NewProcess {
-            self.record.resetting = true;
-            self.store(true).await?;
-            self.site.backend.kill(&live);
-        }
+        (self.record.pressed, self.record.resetting) = (false, true);
+        self.store(true).await?;
+        self.site.backend.kill(&live);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{UmlConfig, process_tree};
 use crate::conformance::{self, Fixture};
-use crate::hypervisor::{Hypervisor, Launch, LaunchDisk, LaunchMode, Run};
+use crate::hypervisor::{Guest, Hypervisor, Launch, LaunchDisk, LaunchMode, Run};
 use crate::process_tree::live::{Hosts, PATIENCE, userland};
 
 fn launch(at: &Path, vm: VmId) -> Launch {
@@ -133,23 +133,54 @@ fn interrupted_kernel(at: &Path) -> PathBuf {
     kernel
 }
 
-/// A kernel that crashes after it has halted is reported as powered off by its guest.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_kernel_may_break_once_it_has_halted() {
-    let hosts = hosts();
+/// Starts a guest with that kernel.
+async fn interrupted_guest(hosts: &Hosts<super::Uml>) -> (Arc<dyn Hypervisor>, VmId) {
     let driver: Arc<dyn Hypervisor> = hosts.open(0).await.expect("open");
     let vm: VmId = "00000000-0000-4000-8000-0000000000ab".parse().expect("uid");
     let kernel = Some(interrupted_kernel(hosts.dir.path()));
     driver.start(Launch { kernel, ..hosts.launch(0, vm, Incarnation(1)) }).await.expect("start");
     hosts.until_said(&*driver, vm, "guest is up").await;
+    (driver, vm)
+}
+
+/// The guest, once `action` has ended or restarted it.
+async fn guest_after(driver: &dyn Hypervisor, action: impl Future<Output = ()>) -> Guest {
     let mut notices = driver.notices();
-    hosts.say(&*driver, vm, "poweroff").await;
-    let ended = loop {
+    action.await;
+    loop {
         let notice = timeout(PATIENCE, notices.recv()).await.expect("a notice in time").expect("open");
-        if matches!(notice.guest.run, Run::Ended(..)) {
-            break notice.guest.run;
+        if matches!(notice.guest.run, Run::Ended(..)) || notice.guest.reboots > 0 {
+            return notice.guest;
         }
-    };
+    }
+}
+
+/// A kernel that crashes after it has halted is reported as powered off by its guest.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kernel_may_break_once_it_has_halted() {
+    let hosts = hosts();
+    let (driver, vm) = interrupted_guest(&hosts).await;
+    let ended = guest_after(&*driver, hosts.say(&*driver, vm, "poweroff")).await.run;
     assert!(matches!(ended, Run::Ended(EndCause::GuestShutdown, _)), "{ended:?}");
+    driver.forget(vm).await.expect("forget");
+}
+
+/// The power button makes this guest restart, which counts as its shutdown.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kernel_may_break_after_the_power_button() {
+    let hosts = hosts();
+    let (driver, vm) = interrupted_guest(&hosts).await;
+    let ended = guest_after(&*driver, async { driver.shutdown(vm).await.expect("shutdown") }).await.run;
+    assert!(matches!(ended, Run::Ended(EndCause::GuestShutdown, _)), "{ended:?}");
+    driver.forget(vm).await.expect("forget");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kernel_that_breaks_while_it_restarts_gets_a_new_process() {
+    let hosts = hosts();
+    let (driver, vm) = interrupted_guest(&hosts).await;
+    let guest = guest_after(&*driver, hosts.say(&*driver, vm, "reboot")).await;
+    assert_eq!((guest.run, guest.reboots), (Run::Running, 1));
+    driver.destroy(vm).await.expect("destroy");
     driver.forget(vm).await.expect("forget");
 }

@@ -126,10 +126,10 @@ fn event(bytes: &[u8]) -> Option<GuestEvent> {
     }
 }
 
-/// Receives the events that the kernel sends to this socket. Panics after it has halted are ignored.
+/// Receives the events that the kernel sends to this socket. Panics after its last message are ignored.
 pub(super) fn listen(
     path: &Path,
-    has_halted: impl Fn() -> bool + Send + 'static,
+    is_ending: impl Fn() -> bool + Send + 'static,
     tell: mpsc::Sender<GuestEvent>,
 ) -> Result<JoinSet<()>, Fault> {
     // A socket that an earlier agent has left.
@@ -140,7 +140,7 @@ pub(super) fn listen(
         let mut bytes = vec![0; 16 + TEXT_MAX];
         while let Ok(count) = socket.recv(&mut bytes).await {
             if let Some(event) = event(&bytes[..count])
-                && !(matches!(event, GuestEvent::Panicked(_)) && has_halted())
+                && !(matches!(event, GuestEvent::Panicked(_)) && is_ending())
                 && tell.send(event).await.is_err()
             {
                 return;

@@ -32,9 +32,7 @@ use tokio::task::JoinSet;
 use crate::Hypervisor;
 use crate::hypervisor::Launch;
 use crate::process::{Process, ProcessId, Stat};
-use crate::process_tree::{
-    Backend, ConsoleInput, Fault, GuestEvent, Live, Place, ProcessEnd, ProcessTree, Reset,
-};
+use crate::process_tree::{Backend, ConsoleInput, Fault, GuestEvent, Live, Place, ProcessEnd, ProcessTree};
 use crate::run_dir::words_of;
 
 /// Named pipe for the input of the console.
@@ -104,7 +102,11 @@ impl Backend for Uml {
 
     fn listen(&self, place: &Place, events: mpsc::Sender<GuestEvent>) -> Result<JoinSet<()>, Fault> {
         let said = place.dir.serial_log();
-        mconsole::listen(&place.socket(NOTIFY), move || has_halted(&words_of(&said)), events)
+        let is_ending = move || {
+            let messages = words_of(&said);
+            has_halted(&messages) || is_restarting(&messages)
+        };
+        mconsole::listen(&place.socket(NOTIFY), is_ending, events)
     }
 
     fn fork(&self, place: &Place, words: &[String], lock: &File) -> Result<Process, Fault> {
@@ -155,10 +157,6 @@ impl Backend for Uml {
         mconsole::run(&live.place, "cad").await.map(drop)
     }
 
-    async fn reset(&self, live: &Live) -> Result<Reset, Fault> {
-        mconsole::run(&live.place, "reboot").await.map(|_| Reset::InPlace)
-    }
-
     fn kill(&self, live: &Live) {
         live.process.kill();
     }
@@ -189,6 +187,10 @@ impl Backend for Uml {
         }
     }
 
+    fn may_start_again(&self, place: &Place) -> bool {
+        is_restarting(&words_of(&place.dir.serial_log()))
+    }
+
     /// All processes of the guest are processes of the host in the kernel's session. The memory of the guest belongs to the kernel.
     fn usage(&self, _place: &Place, pid: u32) -> Option<(u64, u64)> {
         let kernel = Stat::read(pid).ok()?;
@@ -215,4 +217,9 @@ impl Backend for Uml {
 /// after these messages: its own stack trace reads beyond the end of the stack. The guest has powered off nevertheless.
 fn has_halted(words: &str) -> bool {
     ["reboot: System halted", "reboot: Power down"].iter().any(|last| words.trim_end().ends_with(last))
+}
+
+/// Whether these are the last messages of a kernel that restarts. It ends first, and so can crash like one that has halted.
+fn is_restarting(messages: &str) -> bool {
+    messages.trim_end().ends_with("reboot: Restarting system")
 }
