@@ -2,10 +2,11 @@
 
 use dunlin_model::backup::{Backup, BackupFigures};
 use dunlin_model::capabilities::HostCapabilities;
+use dunlin_model::pool_leftovers::Leftovers;
 use dunlin_model::project::default_project;
 use dunlin_model::snapshot::SnapshotSize;
 use dunlin_model::task::{Act, TaskPhase};
-use dunlin_model::vm::{Power, Vm, VmSpec};
+use dunlin_model::vm::{Power, Vm, VmPhase, VmSpec};
 use dunlin_model::{BackupId, ErrorCode, HostId, ImageId, Kind, Labels, Level, Object, TaskId};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -410,4 +411,25 @@ fn a_vm_that_may_run_stays_with_its_host() {
         go_down(&mut fleet, 0);
         assert!(fleet.write_refused(begin_backup(FIRST)).message.contains("on host h0, which is not up"));
     }
+}
+
+/// A VM still shows as running while its host is down, but that does not prove where its disks are.
+#[test]
+fn the_leftovers_of_a_vm_stay_while_its_host_is_down() {
+    let (mut fleet, (tin, pool)) = (fleet(), POOLS[1]);
+    fleet.write_ok(Write::SetPower { uid: vm_id(1), power: Power::Running });
+    fleet.bind(1, 0).unwrap();
+    fleet.observe(1, Seen::Running { pid: Some(8), vnc: None }).unwrap();
+    for host in (0..3).map(host_id) {
+        let mut capabilities = HostCapabilities::clone(&fleet.state.host(host).unwrap().status.capabilities);
+        let found = Leftovers { owners: [vm_id(1).0].into(), ..Leftovers::default() };
+        capabilities.pools.get_mut(&name(tin)).unwrap().leftovers = Some(found);
+        fleet.ok(&Command::SetCapabilities { host, session: 1, capabilities });
+    }
+    let remove = || task_about(1, Act::RemoveLeftovers { uids: [vm_id(1).0].into() }, Kind::Pool, pool);
+    try_write(&mut fleet.clone(), remove()).unwrap();
+    go_down(&mut fleet, 0);
+    assert_eq!(vm(&fleet, 1).status.phase, VmPhase::Running);
+    let refusal = try_write(&mut fleet, remove()).unwrap_err();
+    assert!(refusal.message.contains("has to run on a host that is up"), "{refusal}");
 }
