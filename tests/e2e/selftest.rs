@@ -113,6 +113,12 @@ mod long {
         Ok(())
     }
 
+    /// Reports success for the first request on its control socket, and ends.
+    const SWTPM_OF_ONE_RESPONSE: &str = r#"#!/bin/bash
+control=${!#} && exec <&"${control##*=}"
+dd bs=8 count=1 status=none >/dev/null && head -c 4 /dev/zero >&0
+"#;
+
     #[test]
     fn real_qemu_each_planted_fault_has_its_remedy() -> anyhow::Result<()> {
         let fleet = start(1, 3, "qemu")?;
@@ -122,8 +128,12 @@ mod long {
         let nas =
             fleet.json(&["pool", "show", "nas"])?["spec"]["path"].as_str().context("no path")?.to_owned();
         inside(&fleet, "host-3", &["mount", "--bind", "-o", "ro", &nas, &nas])?;
-        inside(&fleet, "host-1", &["mount", "--bind", "/bin/false", "/usr/bin/swtpm"])?;
-        inside(&fleet, "host-2", &["mount", "-t", "tmpfs", "none", "/usr/share/OVMF"])?;
+        // Where KVM does not work, the driver may be probed again at any time. So swtpm and the firmware are damaged, not removed.
+        let swtpm = fleet.scratch().join("swtpm").display().to_string();
+        std::fs::write(&swtpm, SWTPM_OF_ONE_RESPONSE)?;
+        crate::share::run("chmod", &["755", &swtpm])?;
+        inside(&fleet, "host-1", &["mount", "--bind", &swtpm, "/usr/bin/swtpm"])?;
+        inside(&fleet, "host-2", &["mount", "--bind", &swtpm, "/usr/share/OVMF/OVMF_CODE_4M.fd"])?;
         has_failed(
             &selftest(&fleet, &[])?,
             &[
