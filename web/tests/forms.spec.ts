@@ -198,18 +198,6 @@ test("hosts and balancing", async ({ page }) => {
   await expect(row(page, "balance").first()).toContainText("Moved");
 });
 
-test("self-test", async ({ page }) => {
-  await visit(page, "/hosts?view=selftest");
-  await button(page, "Run a self-test").click();
-  await fill(page, { "Host for a drill of high availability": "host-9" });
-  await page.getByRole("dialog").getByRole("button", { name: "Start" }).click();
-  await expect(page.getByRole("dialog")).toContainText("There is no host host-9");
-  await fill(page, { "Host for a drill of high availability": "" });
-  await submit(page);
-  await expect(page.getByRole("group", { name: "Steps" })).toContainText("Its guests are simulated");
-  await expectAccessible(page);
-});
-
 test("maintenance", async ({ page }) => {
   const program = `#!/bin/sh\nuntil [ -e ${CLUSTER}/patched ] || [ ! -d ${CLUSTER} ]; do sleep 0.1; done\n`;
   for (const host of ["host-1", "host-2"]) {

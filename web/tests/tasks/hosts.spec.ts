@@ -2,7 +2,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { expect } from "@playwright/test";
-import { button, choose, fill, link, row, send, state, test, visit } from "../browser";
+import { button, choose, expectAccessible, fill, link, row, send, state, submit, test, visit } from "../browser";
 import { CLUSTER, DUNLIN, dunlin, endpoint, json, PASSWORD } from "../cluster";
 import { asAdmin, complete, review, startVm } from "./admin";
 import { redfishBmc } from "./mocks";
@@ -39,6 +39,18 @@ test("how many more VMs fit", async ({ page }) => {
   const { fits } = json("cluster capacity --cpus 4 --mem-mib 16384");
   await expect(page.getByText(`Room for ${fits} more VMs with 4 vCPUs and 16 GiB`)).toBeVisible();
   await review(page, "Capacity");
+});
+
+test("self-test", async ({ page }) => {
+  await visit(page, "/hosts?view=selftest");
+  await button(page, "Run a self-test").click();
+  await fill(page, { "Host for a drill of high availability": "host-9" });
+  await page.getByRole("dialog").getByRole("button", { name: "Start" }).click();
+  await expect(page.getByRole("dialog")).toContainText("There is no host host-9");
+  await fill(page, { "Host for a drill of high availability": "" });
+  await submit(page);
+  await expect(page.getByRole("group", { name: "Steps" })).toContainText("Its guests are simulated");
+  await expectAccessible(page);
 });
 
 test("a replay shows scenarios beside the cluster as it is", async ({ page }) => {
