@@ -49,7 +49,7 @@ test: ## the gate: every feature once, with real guests, and the checks of the H
 	@tests/install charts
 	tests/package/charts
 
-test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation writes faults ha ha-nested san server storage sources directories drivers clients libvirt debian networks terraform hardware arm64 packages kubernetes rest other-qemu
+test-long: ## repetitions, matrices, variants, and the guests on another QEMU; PART=simulation writes faults ha ha-nested san server storage sources directories drivers clients libvirt debian networks terraform hardware arm64 packages kubernetes portal selftest rest other-qemu
 	tests/run long $(PART)
 
 test-release: ## all that a release has to pass, with a table of parts, commits and times; continues where it was interrupted; PART=... repeats parts
