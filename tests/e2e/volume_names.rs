@@ -41,6 +41,10 @@ fn two_pools_have_a_volume_of_one_name() -> anyhow::Result<()> {
     let web = fleet.vm("web")?;
     let names: Vec<_> = web.spec.disks.iter().filter_map(Disk::volume).map(Name::as_str).collect();
     ensure!(names == ["fast.data", "data"], "{names:?}");
+    pool::share(&fleet, "slow", 1)?;
+    refused(&fleet, &["vm", "migrate", "web", "--pool", "slow"], "two volumes called data")?;
+    let tasks = fleet.ok(&["task", "list"])?;
+    ensure!(!tasks.contains("move-disk"), "{tasks}");
     fleet.ok(&["volume", "detach", "share/data"])?;
     fleet.ok(&["volume", "attach", "default/share/data", "--vm", "web"])?;
     fleet.ok(&["volume", "detach", "share/data"])?;

@@ -7,6 +7,7 @@ use dunlin_model::capabilities::HostPool;
 use dunlin_model::local_pool::{LOCAL_POOL, is_local};
 use dunlin_model::task::Act;
 use dunlin_model::vm::{Disk, Vm, VmPhase};
+use dunlin_model::volume::Volume;
 use dunlin_model::{Invalid, Kind, Name, Object};
 
 use super::migrate::{self, VmMigrateArgs};
@@ -118,35 +119,37 @@ async fn chosen(
         // The command is repeated after it was interrupted, and the disk has already been moved.
         Some(name) if args.to.is_some() && has_disk_there(vm, name, pool) => Vec::new(),
         Some(name) => vec![name.clone()],
-        None => {
-            let names = movable(session, vm, pool).await;
-            refuse_same_names(vm.spec.disks.iter().filter(|disk| names.contains(&disk.name)))?;
-            names
-        }
+        None => movable(session, vm, pool).await?,
     })
-}
-
-/// Refuses volumes from different pools that have the same name. Each could be moved alone, so no dry run finds that.
-fn refuse_same_names<'a>(disks: impl Iterator<Item = &'a Disk>) -> Result<(), Invalid> {
-    let mut seen = BTreeSet::new();
-    let Some(name) = disks.filter_map(Disk::volume).find(|name| !seen.insert(*name)) else { return Ok(()) };
-    let problem = format!("two volumes called {name} cannot be in one pool");
-    Err(Invalid::new("--pool", problem, "volumes with different names; see `dunlin volume rename`"))
 }
 
 /// The disks that are not in the new storage yet, or that build on an image there. Beside disks of the VM's own, a volume is moved to a
 /// host only if it is named: VMs on other hosts may need it later.
-async fn movable(session: &Session, vm: &Vm, pool: Option<&Name>) -> Vec<Name> {
-    let mut names = Vec::new();
+async fn movable(session: &Session, vm: &Vm, pool: Option<&Name>) -> Result<Vec<Name>, Invalid> {
+    let (mut names, mut volumes) = (Vec::new(), Vec::new());
     let moves_volumes = pool.is_some() || !vm.spec.disks.iter().any(Disk::is_own);
     for disk in &vm.spec.disks {
         let has_file = disk.path().is_none() && disk.network().is_none();
-        let can_move = has_file && !is_there(disk, pool) && (moves_volumes || disk.volume().is_none());
-        if can_move && !is_lun(session, vm, disk).await {
+        if !has_file || is_there(disk, pool) || (disk.volume().is_some() && !moves_volumes) {
+            continue;
+        }
+        let volume = volume_of(session, vm, disk).await;
+        if volume.as_ref().is_none_or(|volume| volume.spec.lun.is_none()) {
             names.push(disk.name.clone());
+            volumes.extend(volume);
         }
     }
-    names
+    refuse_same_names(&volumes)?;
+    Ok(names)
+}
+
+/// Refuses volumes from different pools that have the same name there. Each could be moved alone, so no dry run finds that.
+fn refuse_same_names(volumes: &[Volume]) -> Result<(), Invalid> {
+    let mut seen = BTreeSet::new();
+    let mut names = volumes.iter().flat_map(|volume| BTreeSet::from([volume.short_name(), volume.called()]));
+    let Some(name) = names.find(|name| !seen.insert(*name)) else { return Ok(()) };
+    let problem = format!("two volumes called {name} cannot be in one pool");
+    Err(Invalid::new("--pool", problem, "volumes with different names; see `dunlin volume rename`"))
 }
 
 /// Is the disk in that pool with all of its data? None stands for the host of its VM.
@@ -158,22 +161,9 @@ fn has_disk_there(vm: &Vm, name: &Name, pool: Option<&Name>) -> bool {
     vm.spec.disks.iter().any(|disk| disk.name == *name && is_there(disk, pool))
 }
 
-/// Is it a LUN, which cannot be moved? If the volume cannot be read, the cluster will report the reason.
-async fn is_lun(session: &Session, vm: &Vm, disk: &Disk) -> bool {
-    disk.volume().is_some()
-        && matches!(vms::volume_of(session, vm, disk).await, Ok(Object::Volume(volume)) if volume.spec.lun.is_some())
-}
-
-#[cfg(test)]
-mod tests {
-    use dunlin_model::vm::DiskSource;
-
-    use super::*;
-
-    #[test]
-    fn volumes_with_one_name_do_not_move_together() {
-        let disk = |name: &str| Disk::new("vda".parse().unwrap(), DiskSource::Volume(name.parse().unwrap()));
-        assert!(refuse_same_names([disk("data"), disk("logs")].iter()).is_ok());
-        assert!(refuse_same_names([disk("data"), disk("logs"), disk("data")].iter()).is_err());
-    }
+/// The volume, if the disk is one. If it cannot be read, the cluster will report the reason for the move.
+async fn volume_of(session: &Session, vm: &Vm, disk: &Disk) -> Option<Volume> {
+    disk.volume()?;
+    let Ok(Object::Volume(volume)) = vms::volume_of(session, vm, disk).await else { return None };
+    Some(volume)
 }
