@@ -30,9 +30,7 @@ pub(crate) fn warn(draft: &mut Draft) {
     for vm in pending.into_iter().filter_map(|uid| state.vm(uid)) {
         warnings.extend(state.pending_problem(vm).map(|problem| match name(vm) {
             Some(name) if vm.spec.next.is_none() => format!("VM {name} cannot start again: {problem}"),
-            Some(name) => {
-                format!("the pending changes of VM {name} cannot take effect as they are: {problem}")
-            }
+            Some(name) => format!("VM {name} cannot start with its pending changes: {problem}"),
             None => "a VM of another project waits for the same address or port at its next start".to_owned(),
         }));
     }
