@@ -54,7 +54,7 @@ type Check = fn(&Candidate<'_>) -> Vec<Problem>;
 /// In the order in which their problems are reported.
 pub(super) const RULES: [(Rule, Check); 18] = [
     (Rule::Volumes, volumes),
-    (Rule::Valid, |c| problem(c.spec.validate())),
+    (Rule::Valid, valid),
     (Rule::Images, images),
     (Rule::Formats, formats),
     (Rule::Pools, pools),
@@ -90,6 +90,15 @@ impl<'a> Candidate<'a> {
 fn volumes(c: &Candidate<'_>) -> Vec<Problem> {
     let check = |disk| volume::check(c.state, c.subject.names.0, c.spec, disk).err();
     c.spec.disks.iter().filter_map(check).map(Problem::from).collect()
+}
+
+/// Pending changes that a write leaves alone are merged into the new spec afterwards, so they need not fit it as they stand.
+fn valid(c: &Candidate<'_>) -> Vec<Problem> {
+    let is_kept = c.before().is_some_and(|before| c.spec.has_next_of(before));
+    if is_kept && c.state.level() >= Level::MERGED_FIELDS {
+        return problem(VmSpec { next: None, ..c.spec.clone() }.validate());
+    }
+    problem(c.spec.validate())
 }
 
 fn images(c: &Candidate<'_>) -> Vec<Problem> {

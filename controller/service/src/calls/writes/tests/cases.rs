@@ -92,6 +92,18 @@ impl Red {
         self.0.apply(&Command::Import(ImportChange::Begin { write, original })).unwrap();
     }
 
+    fn back_up(&mut self) {
+        self.0.create(Kind::Backup, "last", &json!({"vm_name": "web", "pool": "nas"}));
+        self.0.settle();
+    }
+
+    fn restore(&mut self) -> Result<Outcome, Fault> {
+        let (vm, backup, labels) = ("web".to_owned(), "last".to_owned(), Default::default());
+        let request =
+            Restore { vm, backup, name: None, pool: None, labels, instant_mib_s: None, relocation: None };
+        self.request(Ask::Restore(request))
+    }
+
     fn revert(&mut self) -> Outcome {
         self.task(Act::Revert { snapshot: name("before") }).unwrap()
     }
@@ -143,6 +155,29 @@ fn a_renamed_pending_disk_does_not_get_the_data_of_a_removed_one() {
     red.change(|spec| spec.disks.push(disk(&json!({"volume": "data"})))).unwrap();
     let next = red.vm("web").spec.at_next_start();
     assert_eq!(next.disks.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>(), ["vdc", "vdb"]);
+}
+
+#[test]
+fn pending_changes_do_not_hold_on_to_a_restored_disk() {
+    for restores_again in [true, false] {
+        let mut red = Red::with_vm(&json!({}));
+        red.back_up();
+        red.power(Power::Stopped).unwrap();
+        red.restore().unwrap();
+        red.power(Power::Running).unwrap();
+        // Without its volume the change stays pending while the VM is off.
+        let awaited = disk(&json!({"volume": "missing"}));
+        let warnings = red.change_next(|next| next.disks.push(awaited)).unwrap().warnings;
+        assert!(warnings[0].contains("cannot start with its pending changes"), "{warnings:?}");
+        red.power(Power::Stopped).unwrap();
+        let restored = red.vm("web").spec.disks[0].name.clone();
+        if restores_again { red.restore() } else { red.change(|spec| spec.disks.clear()) }.unwrap();
+        let spec = &red.vm("web").spec;
+        let (volumes, own): (Vec<_>, Vec<_>) =
+            spec.at_next_start().disks.into_iter().partition(|disk| disk.volume().is_some());
+        assert_eq!((volumes.len(), &own), (1, &spec.disks));
+        assert!(own.iter().all(|disk| disk.name != restored), "{own:?}");
+    }
 }
 
 #[test]
@@ -463,13 +498,9 @@ fn going_back_keeps_a_transient_vm_and_its_source() {
 fn the_backup_of_an_earlier_vm_does_not_replace_an_unfinished_import() {
     let restored = [ImportStage::Done, ImportStage::Copied].map(|stage| {
         let mut red = Red::with_vm(&json!({}));
-        red.0.create(Kind::Backup, "last", &json!({"vm_name": "web", "pool": "nas"}));
-        red.0.settle();
+        red.back_up();
         red.import(stage);
-        let (vm, backup, labels) = ("web".to_owned(), "last".to_owned(), Default::default());
-        let request =
-            Restore { vm, backup, name: None, pool: None, labels, instant_mib_s: None, relocation: None };
-        red.request(Ask::Restore(request)).map(drop).map_err(|fault| fault.code)
+        red.restore().map(drop).map_err(|fault| fault.code)
     });
     assert_eq!(restored, [Ok(()), Err(ErrorCode::WrongState)]);
 }
