@@ -295,7 +295,7 @@ fn note(built: &mut Built, spec: &VmSpec, change: &Change) {
 
 /// Does the change only wait for other work on the VM to end, or for storage to come back? A restart would not help then. It does help with
 /// a guest that keeps a device or a disc.
-const fn has_to_wait(change: &Change, trouble: &Trouble) -> bool {
+pub(super) const fn has_to_wait(change: &Change, trouble: &Trouble) -> bool {
     let guest_decides = matches!(
         change,
         Change::UnplugDisk(_) | Change::UnplugNic(_) | Change::SwapMedium(_) | Change::Cpus | Change::Memory

@@ -16,6 +16,7 @@ use tracing::Instrument as _;
 
 use super::act::{ActStep, plan_act};
 use super::execute::Trouble;
+use super::hotplug::has_to_wait;
 use super::move_plan::plan_without_order;
 use super::plan::{Step, device_changes, is_stale, plan};
 use super::switchover_wait::SwitchoverWait;
@@ -211,7 +212,7 @@ fn is_news(look: &Look, desired: &Arc<Assignment>) -> bool {
 /// Delays repeated tries of the same step.
 #[derive(Debug, Default)]
 struct Pace {
-    /// The step that was done last, or those that have failed since then.
+    /// The step that was done last, those that have failed since then, and the changes of devices whose tries are counted.
     tried: Vec<Tried>,
 }
 
@@ -222,6 +223,9 @@ struct Tried {
     not_before: Duration,
     /// Failures in a row.
     failures: u32,
+    /// Does the count outlast other steps? It does for a change of a device that failed for another reason than having to wait. A try may
+    /// take longer than the interval at which a shutdown presses the power button, so the change would never be given up otherwise.
+    keeps_count: bool,
 }
 
 impl Pace {
@@ -237,20 +241,26 @@ impl Pace {
     /// Notes that a step was done. What has failed before may work now, and is tried at once.
     fn done(&mut self, what: Next, now: Duration) {
         let not_before = now + Duration::from_millis(STALL_RETRY_MS);
-        self.tried = vec![Tried { what, not_before, failures: 0 }];
+        self.tried.retain(|tried| tried.keeps_count && tried.what != what);
+        for tried in &mut self.tried {
+            tried.not_before = now;
+        }
+        self.tried.push(Tried { what, not_before, failures: 0, keeps_count: false });
     }
 
-    fn failed(&mut self, what: Next, now: Duration) {
+    fn failed(&mut self, what: Next, trouble: &Trouble, now: Duration) {
         let failures = self.failures(&what).saturating_add(1);
         self.tried.retain(|tried| tried.failures > 0 && tried.what != what);
         if self.tried.len() >= FAILED_MAX {
             self.tried.remove(0);
         }
         let wait = BACKOFF_MIN_MS.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX_MS);
-        self.tried.push(Tried { what, not_before: now + Duration::from_millis(wait), failures });
+        let keeps_count =
+            matches!(&what, Next::Step(Step::ChangeDevice(change)) if !has_to_wait(change, trouble));
+        self.tried.push(Tried { what, not_before: now + Duration::from_millis(wait), failures, keeps_count });
     }
 
-    /// Times `next` has failed since anything was done.
+    /// Times `next` has failed in a row.
     fn failures(&self, next: &Next) -> u32 {
         self.tried(next).map_or(0, |tried| tried.failures)
     }
@@ -292,18 +302,21 @@ async fn work(host: Arc<Host>, vm: VmId) {
             continue;
         }
         let now = || host.environment.timer.elapsed();
-        if try_out(&host, vm, &look, &next, pace.failures(&next)).await {
-            metrics::STEPS.inc(&["done"]);
-            pace.done(next, now());
-        } else {
-            metrics::STEPS.inc(&["failed"]);
-            pace.failed(next, now());
+        match try_out(&host, vm, &look, &next, pace.failures(&next)).await {
+            Ok(()) => {
+                metrics::STEPS.inc(&["done"]);
+                pace.done(next, now());
+            }
+            Err(trouble) => {
+                metrics::STEPS.inc(&["failed"]);
+                pace.failed(next, &trouble, now());
+            }
         }
     }
 }
 
-/// Does `next`, which has failed `failures` times in a row. Returns whether that worked.
-async fn try_out(host: &Host, vm: VmId, look: &Look, next: &Next, failures: u32) -> bool {
+/// Does `next`, which has failed `failures` times in a row.
+async fn try_out(host: &Host, vm: VmId, look: &Look, next: &Next, failures: u32) -> Result<(), Trouble> {
     let span = tracing::info_span!("work", %vm, correlation = correlation_id(host, vm, next));
     let step = async {
         let done = tokio::select! {
@@ -321,7 +334,7 @@ async fn try_out(host: &Host, vm: VmId, look: &Look, next: &Next, failures: u32)
                 }
             }
         }
-        done.is_ok()
+        done
     };
     step.instrument(span).await
 }

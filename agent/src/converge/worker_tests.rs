@@ -1,4 +1,7 @@
+use dunlin_drivers::DriverError;
+use dunlin_drivers::error::DriverErrorKind;
 use dunlin_drivers::hypervisor::{DiskMove, DiskMoveState, Run};
+use dunlin_model::capabilities::DriverName;
 use dunlin_model::task::TaskPhase;
 use dunlin_model::vm::Power;
 use uuid::Uuid;
@@ -7,6 +10,7 @@ use super::*;
 use crate::converge::execute::begun;
 use crate::converge::move_plan::MoveStep;
 use crate::converge::samples;
+use crate::device_change::Change;
 use crate::journal::{ActRecord, DiskCopy};
 
 const NOW_MS: u64 = 1_000_000;
@@ -29,6 +33,10 @@ fn stands_still(acts: &[Act]) -> Look {
     Look { orders, ..samples::look(samples::assignment(role), samples::guest(Run::Paused)) }
 }
 
+fn driver_error(kind: DriverErrorKind) -> Trouble {
+    DriverError::new(DriverName::Qemu, "step", kind, String::new()).into()
+}
+
 /// The next steps, a word each, if everything that `fail` selects fails.
 fn course(acts: &[Act], fail: impl Fn(&Next) -> bool, steps: usize) -> Vec<&'static str> {
     let look = stands_still(acts);
@@ -42,7 +50,7 @@ fn course(acts: &[Act], fail: impl Fn(&Next) -> bool, steps: usize) -> Vec<&'sta
             _ => "other",
         };
         if fail(&next) {
-            pace.failed(next, Duration::ZERO);
+            pace.failed(next, &driver_error(DriverErrorKind::Busy), Duration::ZERO);
         } else {
             pace.done(next, Duration::ZERO);
         }
@@ -96,7 +104,6 @@ fn a_guest_does_not_stand_for_a_disk_for_ever() {
 fn a_waiting_change_holds_up_no_other() {
     use dunlin_model::vm::{Built, Disk, DiskSource};
 
-    use crate::device_change::Change;
     use crate::journal::Record;
     let disk = |name: &str, size_mib| Disk::new(name.parse().unwrap(), DiskSource::EmptyMib(size_mib));
     let changing = |power, run| {
@@ -114,7 +121,26 @@ fn a_waiting_change_holds_up_no_other() {
     for expected in [unplug(), grow(), Next::Wait(None)] {
         let next = choose(decide(&look, NOW_MS), &look, NOW_MS, &pace, Duration::ZERO).0;
         assert_eq!(next, expected);
-        pace.failed(next, Duration::ZERO);
+        pace.failed(next, &driver_error(DriverErrorKind::Busy), Duration::ZERO);
     }
     assert_eq!(decide(&changing(Power::Paused, Run::Paused), NOW_MS), grow());
+}
+
+/// The tries to remove a device that the guest keeps add up, even if a shutdown presses the power button between them. Tries that only had
+/// to wait, as for a backup, are forgotten when that has ended.
+#[test]
+fn other_steps_give_a_device_change_no_new_tries() {
+    let unplug = || Next::Step(Step::ChangeDevice(Change::UnplugNic(0)));
+    let order = stands_still(&[Act::Shutdown { timeout_s: 300 }]).orders.remove(0);
+    let mut pace = Pace::default();
+    let mut fail_then_press = |kind| {
+        pace.failed(unplug(), &driver_error(kind), Duration::ZERO);
+        pace.done(Next::Act(Box::new(order.clone()), ActStep::Press), Duration::ZERO);
+        assert_eq!(pace.hold(&unplug(), Duration::ZERO), None);
+        pace.failures(&unplug())
+    };
+    let kinds = [DriverErrorKind::InUse, DriverErrorKind::Busy, DriverErrorKind::Busy];
+    assert_eq!(kinds.map(&mut fail_then_press), [0, 1, 2]);
+    pace.done(unplug(), Duration::ZERO);
+    assert_eq!(pace.failures(&unplug()), 0);
 }
