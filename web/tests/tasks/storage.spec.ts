@@ -242,6 +242,8 @@ test("follow the pool of another cluster, take it over and forget it", async ({ 
   await complete(page, "Add pool", fields);
   await expect.poll(() => json("pool show theirs").status.prepared_by).toBeDefined();
   expect(json("pool show theirs").status.verbs).toBeUndefined();
+  // The cluster reads the backups of a pool that it begins to follow, and refuses to take the pool over meanwhile.
+  await expect.poll(lastTask).toMatchObject({ spec: { act: { check_backups: {} } }, status: { phase: "Succeeded" } });
   await complete(page, ["Actions for theirs", "Take over"]);
   await expect.poll(() => json("pool show theirs").status.verbs).toContain("backups");
   dunlin("pool forget theirs");
