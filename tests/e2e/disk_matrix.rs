@@ -174,14 +174,29 @@ mod long {
         run(cells(State::WithSnapshot).filter(|cell| cell.1 != Storage::Ceph))
     }
 
-    #[test]
-    fn real_qemu_copying_behind() -> anyhow::Result<()> {
-        run(cells(State::CopyingBehind).filter(|cell| cell.1 != Storage::Ceph))
+    /// Each of these cells also makes two backups and a restore, so a test takes half as many of them.
+    fn copying_behind(storage: Storage) -> impl Iterator<Item = Cell> {
+        cells(State::CopyingBehind).filter(move |cell| cell.1 == storage)
     }
 
     #[test]
-    fn real_qemu_copying_behind_on_ceph() -> anyhow::Result<()> {
-        run(cells(State::CopyingBehind).filter(|cell| cell.1 == Storage::Ceph))
+    fn real_qemu_copying_behind_on_a_host() -> anyhow::Result<()> {
+        run(copying_behind(Storage::Local))
+    }
+
+    #[test]
+    fn real_qemu_copying_behind_on_a_share() -> anyhow::Result<()> {
+        run(copying_behind(Storage::Shared))
+    }
+
+    #[test]
+    fn real_qemu_copying_behind_on_ceph_first_verbs() -> anyhow::Result<()> {
+        run(copying_behind(Storage::Ceph).take(VERBS.len() / 2))
+    }
+
+    #[test]
+    fn real_qemu_copying_behind_on_ceph_last_verbs() -> anyhow::Result<()> {
+        run(copying_behind(Storage::Ceph).skip(VERBS.len() / 2))
     }
 
     #[test]
