@@ -117,6 +117,10 @@ fn an_image_is_adopted(ceph: &Ceph, fleet: &Fleet) -> anyhow::Result<()> {
 }
 
 mod long {
+    use std::collections::BTreeMap;
+
+    use dunlin_model::capabilities::HostPool;
+
     use super::*;
 
     fn shows(fleet: &Fleet, args: &[&str], text: &str) -> anyhow::Result<()> {
@@ -208,7 +212,14 @@ mod long {
             "rbd snap create {snapshot}; rbd snap protect {snapshot}; rbd snap create vms/dunlin/{old}@one"
         ))?;
         ceph.admin("ceph osd pool set-quota vms max_bytes 1")?;
-        shows(&fleet, &["doctor"], "POOL_FULL")?;
+        // Each host has its own copy of Ceph's status, and either may get the move.
+        eventually("both hosts know that the pool is full", NOTICE_LIMIT, || {
+            let pool = fleet.json(&["pool", "show", "ceph"]).map_err(|e| e.to_string())?;
+            let reports: BTreeMap<String, HostPool> =
+                serde_json::from_value(pool["status"]["hosts"].clone()).map_err(|e| e.to_string())?;
+            let full = reports.values().filter(|report| report.is_full_in_ceph());
+            (full.count() == 2).then_some(()).ok_or_else(|| format!("{reports:?}"))
+        })?;
         let refused = fleet.line("vm migrate kept --pool backups --wait").err().context("it has moved")?;
         ensure!(format!("{refused:#}").contains("while pool ceph is full"), "{refused:#}");
         fleet.line("snapshot delete first --wait")?;
