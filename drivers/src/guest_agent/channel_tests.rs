@@ -69,3 +69,28 @@ async fn facts_do_not_wait_for_a_freeze() {
         guest.abort();
     }
 }
+
+#[tokio::test]
+async fn a_vcpu_that_is_still_being_registered_is_brought_online() {
+    let dir = tempfile::tempdir().expect("dir");
+    let path = dir.path().join("agent.sock");
+    let listener = UnixListener::bind(&path).expect("bind");
+    let channel = Channel::new(path, Arc::new(File::open(dir.path()).expect("open")));
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&requests);
+    let respond = move |request: &str| {
+        let mut requests = recorded.lock().expect("lock");
+        requests.push(request.to_owned());
+        let is_registered = requests.len() > 1;
+        let vcpu = json!({ "logical-id": 1, "online": !is_registered, "can-offline": is_registered });
+        json!({ "return": if request.contains("guest-get-vcpus") { json!([vcpu]) } else { json!(1) } })
+            .to_string()
+    };
+    let guest = tokio::spawn(async move {
+        answer_with(listener.accept().await.expect("accept").0, respond).await;
+    });
+    channel.bring_online(&crate::guest_agent::online::Plugged::Vcpus(1..2)).await.expect("online");
+    let last = requests.lock().expect("lock").pop().expect("a request");
+    assert!(last.contains("guest-set-vcpus"), "{last}");
+    guest.abort();
+}

@@ -62,6 +62,8 @@ impl Channel {
         found.retain(|one| {
             one[key].as_u64().is_some_and(|number| wanted.iter().any(|range| range.contains(&number)))
         });
+        // While Linux registers one, it has no file with its state yet. The guest agent then reports it as permanently online.
+        found.retain(|one| one["online"] == false || one["can-offline"] != false);
         let offline: Vec<_> = found
             .iter()
             .filter(|one| one["online"] == false)
